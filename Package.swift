@@ -206,7 +206,7 @@ let projections: [Target] = [
   library("Projections/Engine/Database", .speed, on: "CPostgres", "Crypto", "CSQLite", "Runtime"),
   library("Projections/Engine/Projections", .speed, on: "Database", "Log"),
   library("Projections/Engine/EventFields", .speed, on: "Database", "Log"),
-  library("Projections/Engine/Publishing", .size, on: "EventFields", "Projections"),
+  library("Projections/Engine/Publishing", .size, on: "CBOR", "EventFields", "Projections"),
   library("Projections/Engine/NodeTables", .size, on: "Lifecycle", "Projections"),
   library("Projections/Domains/Capture", .speed, on: "CBOR", "Projections"),
   library("Projections/Domains/Bangumi", .size, on: "Capture", "CUtf8proc"),

@@ -21,3 +21,11 @@ CREATE TABLE varve_types (
   unhandled INTEGER NOT NULL,
   PRIMARY KEY (type)
 ) STRICT, WITHOUT ROWID;
+
+-- The events of each key of a guarded topic. A long key is stored as its digest.
+CREATE TABLE varve_events (
+  event_key BLOB NOT NULL,
+  version INTEGER NOT NULL,
+  event_offset INTEGER NOT NULL,
+  PRIMARY KEY (event_key, version)
+) STRICT, WITHOUT ROWID;

@@ -257,8 +257,8 @@ extension NodeConfiguration {
       "canal:", "bangumi:", "bridge:", "snapshot.", UnfinishedImport.consumerPrefix,
       DeclarationHistory.consumerPrefix,
     ]
-    reserved.guardedTopics = [BridgeNames.positions, BridgeNames.offsets]
-    if bangumi.hasTimelineWorker { reserved.guardedTopics.insert(BangumiConfiguration.timelineTopic) }
+    reserved.restrictedTopics = [BridgeNames.positions, BridgeNames.offsets]
+    if bangumi.hasTimelineWorker { reserved.restrictedTopics.insert(BangumiConfiguration.timelineTopic) }
     return reserved
   }
 }

@@ -1,3 +1,4 @@
+import ClusterCalls
 import ClusterSettings
 import Database
 import Declarations
@@ -13,16 +14,31 @@ import Runtime
 package struct DeclaredFeature: NodeFeature {
   package struct Running: Sendable {
     package let catalogue: DeclarationRegistry
+    fileprivate let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
+
+    func append(_ request: AppendRequest) async -> AppendRequest.Outcome {
+      do {
+        return try await appends.callLeader(request, isRepeatable: request.idempotencyKey != nil).response
+      } catch {
+        return .refused(
+          .init(
+            .unavailable,
+            error.isCertain
+              ? "no leader takes events now" : "it is not known whether the events were appended"))
+      }
+    }
   }
 
   package static let name = "declared"
   package static let loggingModule = ProjectionsFeature.name
 
   private let configuration: ProjectionsConfiguration
+  private let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
   private var settings = DeclaredSettings()
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.projections
+    appends = PeerMethod("events", context.calls)
     settings.limits.statementTimeout = configuration.statementTimeout
     settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
     settings.stopsAtUnknownTypes = configuration.unknownTypes == .stop
@@ -52,7 +68,8 @@ package struct DeclaredFeature: NodeFeature {
     }
     await catalogue.start()
     scope.provide(catalogue as any TableRegistry)
-    guard scope.isServing else { return Running(catalogue: catalogue) }
+    let running = Running(catalogue: catalogue, appends: appends)
+    guard scope.isServing else { return running }
 
     scope.spawn(on: loop) { await catalogue.run() }
     let folder = try await scope.need(SettingsFeature.self).folder
@@ -62,7 +79,7 @@ package struct DeclaredFeature: NodeFeature {
       folder.lead(scope, with: catalogue) { try configuration.eventSchemas() }
       scope.every(.seconds(1), "declaration-folder", after: .zero, on: loop) { try await folder.scan() }
     }
-    let running = Running(catalogue: catalogue)
+    try await appends.start(scope) { request, _ in try await catalogue.append(request) }
     scope.health.state = health(of: running)
     scope.reportHealth { health(of: running) }
     return running

@@ -1,4 +1,5 @@
 import AccessService
+import ClusterSettings
 package import Configuration
 import Disk
 import HTTPServer
@@ -66,8 +67,10 @@ struct TablesHTTPFeature: NodeFeature {
     let service = try await scope.need(QueriesFeature.self)
     let (log, principals) = (try await scope.need(LogFeature.self), try await scope.need(AccessFeature.self))
     let handler = TablesHandler(
-      service, log: log, origins: origins, server: http.name, metrics: scope.metrics, logger: scope.logger,
-      authenticate: principals.confirmedRights, confirm: principals.confirm)
+      service, log: log, origins: origins, pages: try await scope.need(SettingsFeature.self).folder.path,
+      server: http.name, metrics: scope.metrics, logger: scope.logger,
+      append: try await scope.need(DeclaredFeature.self).append, authenticate: principals.confirmedRights,
+      confirm: principals.confirm)
     try await scope.listen(http, as: Self.listener, share: 0.3, handler: handler)
   }
 }
@@ -90,7 +93,7 @@ package struct TablesHTTPConfiguration: ConfigurationSection {
     section.keys(of: \.listener)
     section.list(
       "origins", \.origins, of: origin, count: 0...100,
-      "Sites whose pages may read from this port (CORS). With `*`, any page can read what clients without a token may read."
+      "Sites whose pages may use this port (CORS). With `*`, any page can do what clients without a token may do."
     )
     section.key(
       "query_timeout", \.limits.queryTimeout, .duration(.milliseconds(10) ... .seconds(3600)),

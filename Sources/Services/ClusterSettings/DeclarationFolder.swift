@@ -25,7 +25,7 @@ package final class DeclarationFolder: Sendable {
   private static let actor = "(folder)"
   private static let entriesMaximum = 1000
 
-  private let path: FilePath?
+  package let path: FilePath?
   private let mustExist, isWatched: Bool
   private let shared: SharedSettings
   private let pool: BlockingPool

@@ -2,7 +2,7 @@ import Core
 import DeclaredProjections
 import Log
 
-/// The input as the mark of a change topic, which survives being written again, and as a stored declaration.
+/// The input as the mark of a change topic and as a receipt, which survive being written again, and as a stored declaration.
 let declaredRecordsFuzz = FuzzTarget(name: "declared-records") { bytes in
   func mark(_ header: String, _ value: ByteBuffer) -> ChangeMark {
     ChangeMark(after: Record(value: nil, headers: [RecordHeader(key: header, value: value)]))
@@ -13,6 +13,9 @@ let declaredRecordsFuzz = FuzzTarget(name: "declared-records") { bytes in
     let again = mark("varve_mark", ByteBuffer(read.description))
     // Stamps are ASCII. Some other characters would combine with the separator.
     law(again == read || bytes.contains { $0 >= 0x80 }, "the mark \(read) is read as \(again)")
+  }
+  if let receipt = Receipt(parsing: input) {
+    law(Receipt(parsing: receipt.bytes) == receipt, "another receipt")
   }
   if let revision = try? Revision(stored: input) {
     law(revision.number > 0, "a revision has no number")

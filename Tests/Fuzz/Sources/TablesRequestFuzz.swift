@@ -1,5 +1,7 @@
 import Database
 import HTTP
+import JSON
+import Publishing
 import SQLSubset
 import TablesGateway
 
@@ -7,6 +9,11 @@ import TablesGateway
 let tablesRequestFuzz = FuzzTarget(name: "tables-request") { bytes in
   if let id = ChangeID(String(decoding: bytes, as: UTF8.self)) {
     law(ChangeID(id.description) == id, "another ID")
+  }
+  if let body = try? JSONValue(parsing: String(decoding: bytes, as: UTF8.self)),
+    let events = try? AppendRequest.events(in: body)
+  {
+    law(events.count == body.array?.count && events.allSatisfy { $0.version ?? 0 >= 0 }, "other events")
   }
   let table = Relation(
     "t",

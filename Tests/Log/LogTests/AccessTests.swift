@@ -12,7 +12,7 @@ import Testing
     access.reserved.topics = ["files"]
     access.reserved.topicPrefixes = ["dbz."]
     access.reserved.consumerPrefixes = ["canal:"]
-    access.reserved.guardedTopics = ["public.positions"]
+    access.reserved.restrictedTopics = ["public.positions"]
     func add(
       _ name: String, _ permission: LogAccess.Permission, topics: [String]? = nil, names: [String]? = nil
     ) {

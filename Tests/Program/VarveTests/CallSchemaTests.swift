@@ -9,6 +9,7 @@ import Foundation
 import LogGateway
 import NodeTables
 import Protobuf
+import Publishing
 import Runtime
 import Sync
 import SyncOnCluster
@@ -26,6 +27,7 @@ import Testing
       ("blobs", BlobDirectory.Request.self, FileOutcome<BlobDirectory.Response>.self),
       ("control", ControlRequest.self, ControlResponse.self),
       ("damage", ByteBuffer.self, ByteBuffer.self),
+      ("events", AppendRequest.self, AppendRequest.Outcome.self),
       ("files-state", FollowerReads.Request.self, FollowerReads.Response.self),
       ("kafka-address", String.self, String.self),
       ("kafka-change", ByteBuffer.self, ByteBuffer.self),

@@ -136,7 +136,7 @@ extension NodeCall {
       // A right by name also opens change topics, which may still have rows of an earlier declaration.
       let opened =
         tables.topics + topics.filter { $0.text.hasPrefix("\(TopicName.changesPrefix)\(tables.name).") }
-      grants.rights[tables.name.text] = ProjectionRight.allCases.last {
+      grants.rights[tables.name.text] = [.sql, .tables, .queries].first {
         rights.allows($0, onProjection: tables.name.text, from: opened)
       }
     }

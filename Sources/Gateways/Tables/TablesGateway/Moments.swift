@@ -81,7 +81,7 @@ final class Moments: Sendable {
       if let outcome = entry.outcome {
         let tables = try outcome.get()
         // A declaration with other topics may have come into use while the request waited.
-        try client.requireMoments(from: tables.version.positions.map(\.partition.topic))
+        try client.requireEvents(of: tables.version.positions.map(\.partition.topic))
         return tables
       }
       guard loop.time.monotonic < deadline else {

@@ -71,6 +71,14 @@ extension VisibleProjection {
       }
       add(.get, "queries/\(id)", operation.paged(.row(query.statement.columns)))
     }
+    if allows(.append), schema.inputs.contains(where: { $0.format == .json }) {
+      add(.post, "events", schema.appendOperation)
+    }
+    if schema.inputs.contains(where: {
+      $0.isGuarded && client.rights?.allows(.read, on: .topic($0.topic.text)) != false
+    }) {
+      add(.get, "events/{key}", schema.historyOperation)
+    }
     if !relations(with: .sql).isEmpty {
       let body = OpenAPISchema.object([
         .required("sql", .string()), .optional("parameters", .dictionary(of: .any)),
@@ -137,14 +145,15 @@ extension Operation {
 }
 
 extension OpenAPISchema {
-  fileprivate static let failure = named(
+  static let failure = named(
     "Failure",
     .object([
       .required(
         "error",
         .object([
           .required("code", .string()), .required("message", .string()),
-          .required("hint", .string().nullable),
+          .required("hint", .string().nullable), .optional("event", .integer()),
+          .optional("version", .integer()), .optional("constraint", .string()),
         ]))
     ]))
 
@@ -157,7 +166,7 @@ extension OpenAPISchema {
     }
   }
 
-  fileprivate static func argument(_ type: FieldType) -> OpenAPISchema {
+  static func argument(_ type: FieldType) -> OpenAPISchema {
     switch type {
     case .boolean: .boolean()
     case .decimal: .string(format: "decimal")

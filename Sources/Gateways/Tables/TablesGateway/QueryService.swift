@@ -69,7 +69,7 @@ public final class QueryService: Sendable {
   private let pool: BlockingPool
   private let time: any TimeSource
   private let moments: Moments
-  private let turns: QueryTurns
+  let turns: QueryTurns
   private let statements = LockedValue(BoundedCache<StatementKey, CheckedStatement>(capacity: 512))
   /// Keeps large statements from occupying all threads of the pool.
   private let computations = AsyncSemaphore(permits: 2)
@@ -156,17 +156,7 @@ public final class QueryService: Sendable {
     if !request.after.isEmpty || request.moment != nil || request.since != nil {
       try VisibleProjection(tables, to: client).requireRight(to: request)
     }
-    // The response must not depend on other topics, whose existence the client may have no right to know.
-    if let first = request.after.first,
-      !request.after.contains(where: { tables.topics.contains($0.partition.topic) })
-    {
-      throw TablesError.invalid(
-        "_after names the topic \(first.partition.topic), which \(name) does not read")
-    }
-    for position in request.after where tables.topics.contains(position.partition.topic) {
-      guard let loss = try await position.loss(in: log) else { continue }
-      throw TablesError(410, "position_lost", loss, hint: "discard the position, and read the rows again")
-    }
+    try await requireKnown(request.after, in: tables)
     if let since = request.since {
       return try await differences(request, since: since, of: tables, for: client)
     }
@@ -202,6 +192,17 @@ public final class QueryService: Sendable {
       if let rows = try outcome.get() { return rows }
     }
     throw TablesError.schemaIsChanging(name)
+  }
+
+  func requireKnown(_ positions: [ConsistencyToken], in tables: any PublishedTables) async throws {
+    // The response must not depend on other topics, whose existence the client may have no right to know.
+    if let first = positions.first, !positions.contains(where: { tables.topics.contains($0.partition.topic) }) {
+      throw TablesError.invalid("_after names the topic \(first.partition.topic), which \(tables.name) does not read")
+    }
+    for position in positions where tables.topics.contains(position.partition.topic) {
+      guard let loss = try await position.loss(in: log) else { continue }
+      throw TablesError(410, "position_lost", loss, hint: "discard the position, and read the rows again")
+    }
   }
 
   /// Compares a table with its state at a past moment, until a page is full or the time for one has passed.

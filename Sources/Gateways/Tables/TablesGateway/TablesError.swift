@@ -13,6 +13,8 @@ public struct TablesError: Error, Sendable {
   public let code: String
   public let message: String
   public let hint: String?
+  /// Further members of the JSON.
+  var details: [JSONObject.Member] = []
   /// For the node's log only, since it may name paths and servers.
   public private(set) var cause: (any Error)?
 
@@ -80,11 +82,10 @@ public struct TablesError: Error, Sendable {
   public var isTemporary: Bool { [202, 429, 503].contains(status.code) }
 
   var json: JSONValue {
-    [
-      "error": [
-        "code": .string(code), "message": .string(message), "hint": hint.map { .string($0) } ?? .null,
-      ]
+    let error: JSONValue = [
+      "code": .string(code), "message": .string(message), "hint": hint.map { .string($0) } ?? .null,
     ]
+    return ["error": .object(JSONObject((error.object?.members ?? []) + details))]
   }
 
   /// The last event of a stream.

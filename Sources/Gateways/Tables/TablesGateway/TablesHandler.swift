@@ -1,18 +1,19 @@
 import Core
-import Disk
+public import Disk
 public import HTTP
 public import HTTPServer
 import JSON
 public import Log
 public import Observability
 import Projections
-import Publishing
+public import Publishing
 import Runtime
 
 /// The HTTP port of the tables: docs/reference/protocols/tables-http.md.
 public final class TablesHandler: HTTPHandler {
   /// Returns the rights of a token, or of a client without one; nil if the token is unknown.
   public typealias Authenticator = @Sendable (_ token: String?) async throws -> LogAccess.Rights?
+  public typealias Appender = @Sendable (AppendRequest) async -> AppendRequest.Outcome
 
   private static let bodyBytesMaximum = 64 << 10
   /// A revocation aborts a longer response at its next part.
@@ -20,6 +21,8 @@ public final class TablesHandler: HTTPHandler {
 
   private let service: QueryService
   private let changes: ChangeSource
+  private let events: EventRoutes
+  private let pages: FilePath?
   private let origins: [String]
   private let authenticate: Authenticator
   private let routes: [TablesPath.Route: HTTPRoute]
@@ -30,14 +33,18 @@ public final class TablesHandler: HTTPHandler {
 
   /// - Parameters:
   ///   - origins: the sites whose pages may read the responses, or `*`.
+  ///   - pages: the folder with the projections' HTML pages.
   ///   - confirm: brings the log and the principals up to date with the cluster, and throws if there is no leader.
   public init(
-    _ service: QueryService, log: EventLog, origins: [String], server: String, metrics: MetricRegistry,
+    _ service: QueryService, log: EventLog, origins: [String], pages: FilePath?, server: String,
+    metrics: MetricRegistry,
     logger: Logger,
-    authenticate: @escaping Authenticator, confirm: @escaping @Sendable () async throws -> Void
+    append: @escaping Appender, authenticate: @escaping Authenticator,
+    confirm: @escaping @Sendable () async throws -> Void
   ) {
     (self.service, self.origins, self.authenticate, self.logger) = (service, origins, authenticate, logger)
     changes = ChangeSource(log, service, confirm: confirm)
+    (events, self.pages) = (EventRoutes(service: service, log: log, submit: append), pages)
     routes = Dictionary(
       uniqueKeysWithValues: TablesPath.Route.allCases.map {
         ($0, HTTPRoute($0.rawValue, server: server, registry: metrics))
@@ -64,8 +71,9 @@ public final class TablesHandler: HTTPHandler {
     )
     exchange.route = routes[path.route]
     if method == .options { return try await exchange.respond(HTTPResponse(204)) }
-    guard path.route == .sql ? method == .post : method == .get || method == .head else {
-      throw HTTPError.methodNotAllowed(path.route == .sql ? [.post] : [.get, .head])
+    let isPost = path.route == .sql || path.route == .append
+    guard isPost ? method == .post : method == .get || method == .head else {
+      throw HTTPError.methodNotAllowed(isPost ? [.post] : [.get, .head])
     }
     // A browser's EventSource cannot set header fields.
     let client = try await client(
@@ -82,6 +90,10 @@ public final class TablesHandler: HTTPHandler {
       return try await RequestBarrier.scope(isShared: false) {
         try await follow(path.projection, query, client, &exchange)
       }
+    case .append: return try await events.append(to: path.projection, query, client, &exchange)
+    case .history:
+      return try await events.history(of: path.member, in: path.projection, query, client, &exchange)
+    case .page: return try await sendPage(of: path.projection, to: client, &exchange)
     case .table: source = .table(path.member)
     case .row: source = .row(table: path.member, key: path.key)
     case .query: source = .query(path.member)
@@ -110,7 +122,8 @@ public final class TablesHandler: HTTPHandler {
     exchange.fields.append("Access-Control-Expose-Headers", "ETag, Retry-After, Varve-Position")
     guard exchange.request.method == .options else { return }
     exchange.fields.append(
-      "Access-Control-Allow-Headers", "Authorization, Content-Type, If-None-Match, Last-Event-ID")
+      "Access-Control-Allow-Headers",
+      "Authorization, Content-Type, Idempotency-Key, If-None-Match, Last-Event-ID")
     exchange.fields.append("Access-Control-Max-Age", "3600")
   }
 
@@ -163,6 +176,21 @@ public final class TablesHandler: HTTPHandler {
     guard memory.tryResize(to: body.count) else { throw TablesError.outOfMemory }
     defer { memory.resize(to: 0) }
     try await exchange.respond(HTTPResponse(contentType: "application/json", body: body))
+  }
+
+  /// A browser sends no token for a page, so the page is public.
+  private func sendPage(of projection: String, to client: TablesClient, _ exchange: inout Exchange)
+    async throws
+  {
+    let name = "\(try service.projection(projection, for: client).name).html"
+    let page = try await service.compute { [pages] () -> ByteBuffer? in
+      guard let path = pages.map({ $0 / name }), try LocalFileSystem().exists(path) else { return nil }
+      return try LocalFileSystem().contents(of: path, bytesMaximum: Self.partBytes)
+    }
+    guard let page else {
+      throw TablesError(404, "not_found", "there is no file \(name) in projections.folder")
+    }
+    try await exchange.respond(HTTPResponse(contentType: "text/html; charset=utf-8", body: page))
   }
 
   private static func statement(in body: JSONValue) throws(TablesError) -> RowsRequest.Source {
@@ -292,11 +320,14 @@ public struct TablesPath: Sendable {
     case query = "GET /projections/{projection}/queries/{query}"
     case sql = "POST /projections/{projection}/sql"
     case changes = "GET /projections/{projection}/changes"
+    case append = "POST /projections/{projection}/events"
+    case history = "GET /projections/{projection}/events/{key}"
+    case page = "GET /projections/{projection}/index.html"
   }
 
   let route: Route
   let projection: String
-  /// The table or query.
+  /// The table, the query, or the key of events.
   let member: String
   public let key: [String]
 
@@ -324,6 +355,9 @@ public struct TablesPath: Sendable {
     case ("projections", "tables", 4): route = rest.isEmpty ? .table : .row
     case ("projections", "queries", 4) where rest.isEmpty: route = .query
     case ("projections", "changes", 3): route = .changes
+    case ("projections", "events", 3): route = .append
+    case ("projections", "events", 4) where rest.isEmpty: route = .history
+    case ("projections", "index.html", 3): route = .page
     case ("projections", "sql", 3): route = .sql
     case ("projections", "openapi.json", 3): route = .openAPI
     case ("projections", "", ...3), ("", "", 1): route = projection.isEmpty ? .projections : .projection
@@ -331,7 +365,8 @@ public struct TablesPath: Sendable {
       throw TablesError(
         404, "not_found", "there is no such path",
         hint:
-          "/projections/NAME is followed by /tables/TABLE, /queries/QUERY, /sql, /changes or /openapi.json")
+          "/projections/NAME is followed by /tables/TABLE, /queries/QUERY, /sql, /changes, /events or /openapi.json"
+      )
     }
   }
 }

@@ -24,13 +24,13 @@ public struct TablesClient: Sendable {
 
   /// A moment is computed from the events that the client chooses, so it can have rows that the tables never had: a post without the
   /// ban that preceded it in another partition, for example. Only a client that may read the events learns nothing from that.
-  func requireMoments(from topics: [TopicName]) throws(TablesError) {
+  func requireEvents(of topics: [TopicName]) throws(TablesError) {
     guard let topic = topics.first(where: { rights?.allows(.read, on: .topic($0.text)) == false }) else {
       return
     }
     throw denial(
       lacking: "read on the topic \(topic)",
-      hint: "past moments need the right to read all topics of the projection")
+      hint: "past moments and histories need the right to read all topics of the projection")
   }
 
   private func denial(lacking right: String, hint: String) -> TablesError {
@@ -119,6 +119,6 @@ struct VisibleProjection: Sendable {
     case .query(let name): try require(.queries, name)
     case .sql: if relations(with: .sql).isEmpty { try require(.sql) }
     }
-    if request.moment != nil || request.since != nil { try client.requireMoments(from: topics) }
+    if request.moment != nil || request.since != nil { try client.requireEvents(of: topics) }
   }
 }

@@ -107,7 +107,7 @@ public struct ReservedNames: Sendable {
   /// The beginnings of the names under which the node stores its own positions.
   public var consumerPrefixes: [String] = []
   /// Topics whose records act for other users, such as the positions of bridges. Appending needs `manage`, or the full name in `topics`.
-  public var guardedTopics: Set<String> = []
+  public var restrictedTopics: Set<String> = []
 
   /// The IDs of the node's own producers.
   public static let producerIDs: Range<Int64> = 0x7a00_0000_0000_0000..<0x7a00_0100_0000_0000

@@ -1,14 +1,25 @@
-/// A right on the tables of a projection. Each includes the previous ones.
-public enum ProjectionRight: String, CaseIterable, Codable, Comparable, Sendable {
+/// A right on a projection.
+public enum ProjectionRight: String, CaseIterable, Codable, Sendable {
   /// Call the declared queries.
   case queries
   /// Read rows and their changes.
   case tables
   /// Run queries of the client's own.
   case sql
+  /// Append events through the projection, without reading those of others.
+  case append
 
-  public static func < (left: Self, right: Self) -> Bool {
-    left != right && (left == .queries || right == .sql)
+  public func includes(_ other: Self) -> Bool {
+    self == other || other == .queries || self == .sql && other == .tables
+  }
+
+  /// The permission on all topics of a projection that gives this right too.
+  var permission: LogAccess.Permission {
+    switch self {
+    case .queries, .tables: .read
+    case .append: .append
+    case .sql: .manage
+    }
   }
 }
 
@@ -26,11 +37,11 @@ public struct ProjectionGrants: Equatable, Sendable {
   /// - Parameter member: a table or a query; nil for all of them.
   public func allow(_ needed: ProjectionRight, on projection: String, member: String? = nil) -> Bool {
     if isEmpty { return false }
-    if let right = rights[projection], right >= needed { return true }
-    if let right = rights["*"], right >= needed { return true }
+    if let right = rights[projection], right.includes(needed) { return true }
+    if let right = rights["*"], right.includes(needed) { return true }
     guard let member, let right = rights["\(projection).\(member)"] else { return false }
     // A query may have the name of a table, and still read other tables.
-    return needed == .queries ? right == .queries : right >= needed
+    return needed == .queries ? right == .queries : right.includes(needed)
   }
 
   /// Splits a key of `rights`.
@@ -43,6 +54,9 @@ public struct ProjectionGrants: Equatable, Sendable {
   public var invalidity: String? {
     if rights.count > Self.countMaximum {
       return "at most \(Self.countMaximum) projections and tables can be named"
+    }
+    if rights.contains(where: { $0.value == .append && Self.parts(of: $0.key).member != nil }) {
+      return "the right append applies to a whole projection"
     }
     let isValid = rights.keys.allSatisfy { key in
       let (projection, member) = Self.parts(of: key)

@@ -188,8 +188,9 @@ extension LogAccess {
     ) -> Bool {
       func allows(_ principal: Principal) -> Bool {
         principal.projections.allow(right, on: projection, member: member)
-          || principal.permission >= (right == .sql ? .manage : .read)
-            && mayRead(all: topics.map(\.text), principal)
+          || principal.permission >= right.permission && mayRead(all: topics.map(\.text), principal)
+            && (right != .append
+              || topics.allSatisfy { refusal(.append, .topic($0.text), principal) { [] } == nil })
       }
       return !isRevoked && (entry.map { allows($0.principal) } == true || inheriting && allows(anonymous))
     }
@@ -241,7 +242,7 @@ extension LogAccess {
       case .topic(let name) where isChange:
         if access.reserved.internalTopics.contains(name) { return .reserved }
         if access.reserved.contains(topic: name) { return .reserved }
-        if access.reserved.guardedTopics.contains(name) && principal.topics?.contains(name) != true {
+        if access.reserved.restrictedTopics.contains(name) && principal.topics?.contains(name) != true {
           needed = .manage
         }
       case .position(let consumer, let topic) where isChange:

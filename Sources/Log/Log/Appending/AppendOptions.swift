@@ -40,6 +40,8 @@ public struct AppendOptions: Hashable, Sendable {
   public var expectedNext: LogOffset?
   /// A repeated append returns the offsets of the first one.
   public var producer: ProducerSequence?
+  /// The projection whose handlers have accepted the records. It must be the guard of the topic.
+  public var acceptedBy: String?
 
   /// Durable, without a condition, waiting for queue capacity.
   public init(

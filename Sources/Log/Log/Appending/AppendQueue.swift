@@ -138,6 +138,7 @@ struct AppendQueue: ~Copyable {
     if case .refusing(let error) = status { return .refused(error) }
     guard let leaderEpoch else { return .refused(.notLeader) }
     if records.isEmpty { return .refused(.noRecords) }
+    if settings.guardedBy != options.acceptedBy { return .refused(guardRefusal) }
     if settings.cleanup.compacts && records.contains(where: { $0.key == nil }) {
       return .refused(.keyRequired(partition))
     }
@@ -185,6 +186,8 @@ struct AppendQueue: ~Copyable {
     guard let leaderEpoch else { return .refused(.notLeader) }
     if !admitted.keyless.isEmpty { return .refused(.keyRequired(partition)) }
     let header = admitted.batch.header
+    // A transaction may have been open when the topic got its guard.
+    if settings.guardedBy != nil && !header.attributes.isControl { return .refused(guardRefusal) }
     let count = Int(header.lastOffsetDelta) + 1
     if let producer = header.producerSequence {
       let beginsTransaction =
@@ -219,6 +222,14 @@ struct AppendQueue: ~Copyable {
       arena.drafts.last?.header.nextOffset == nextOffset, "the queued batches end at the next offset")
     if let draft = arena.drafts.last { producers.note(draft.header) }
     return accept(AppendReceipt(first: LogOffset(first), count: count), completion, now)
+  }
+
+  private var guardRefusal: LogError {
+    .notAllowed(
+      settings.guardedBy.map {
+        "the topic \(partition.topic) is guarded, and takes events only through POST /projections/\($0)/events"
+      }
+        ?? "the topic \(partition.topic) has no guard at present")
   }
 
   private mutating func accept(

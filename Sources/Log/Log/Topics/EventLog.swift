@@ -335,6 +335,21 @@ extension EventLog {
   public func alterTopic(
     _ name: TopicName, _ change: @Sendable (inout TopicSettings) -> Void
   ) async throws(LogError) -> Topic {
+    try await changeSettings(of: name) { settings in
+      let projection = settings.guardedBy
+      change(&settings)
+      settings.guardedBy = projection
+    }
+  }
+
+  /// Leaves the appends to a topic to one projection, or with nil opens the topic to all writers again.
+  public func setGuard(of name: TopicName, to projection: String?) async throws(LogError) {
+    _ = try await changeSettings(of: name) { $0.guardedBy = projection }
+  }
+
+  private func changeSettings(of name: TopicName, _ change: @Sendable (inout TopicSettings) -> Void)
+    async throws(LogError) -> Topic
+  {
     try await changeTopics { () throws(LogError) in
       guard let old = try self.entry(name) else { throw .unknownTopic(name) }
       var settings = old.settings
@@ -375,6 +390,9 @@ extension EventLog {
   public func deleteTopic(_ name: TopicName) async throws(LogError) {
     try await changeTopics { () throws(LogError) in
       if let entry = try self.entry(name) {
+        if let projection = entry.settings.guardedBy {
+          throw .notAllowed("the topic \(name) is guarded; drop the projection \(projection) first")
+        }
         if case .readOnly(let error) = self.metadata.status { throw error }
         if self.shared.replica != nil {
           // Until the deletion is committed, the topic may stay and its consumers may move on.

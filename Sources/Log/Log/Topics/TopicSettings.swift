@@ -70,6 +70,8 @@ public struct TopicSettings: Hashable, Sendable {
   /// The settings that Kafka clients have set, by Kafka's names and with the values that they sent. The log only
   /// stores them, so that the Kafka port can report them back.
   public var kafkaConfigs: [String: String] = [:]
+  /// The projection that alone may append to the topic. Only `EventLog.setGuard` changes it.
+  public internal(set) var guardedBy: String?
 
   public init() {}
 
@@ -85,6 +87,11 @@ public struct TopicSettings: Hashable, Sendable {
     try check(
       (Self.segmentBytesMinimum...Self.segmentBytesMaximum).contains(segmentBytes), "segment_bytes",
       "\(segmentBytes) is not within \(Self.segmentBytesMinimum) to \(Self.segmentBytesMaximum)")
+    if let guardedBy {
+      try check(partitions == 1, "partitions", "\(guardedBy) can guard only a topic with one partition")
+      try check(
+        timestampType == .createTime, "timestamp_type", "the guard \(guardedBy) sets the times of the events")
+    }
     try check(segmentAge >= .seconds(1), "segment_age", "it is under one second")
     try check(retentionAge.map { $0 >= .seconds(1) } ?? true, "retention_age", "it is under one second")
     try check(retentionBytes.map { $0 >= 0 } ?? true, "retention_bytes", "it is negative")
@@ -178,6 +185,7 @@ extension TopicSettings {
     queueBytesMaximum = number(event.queueBytesMaximum, queueBytesMaximum)
     keysMaximum = number(event.keysMaximum, keysMaximum)
     producersMaximum = number(event.producersMaximum, producersMaximum)
+    if !event.guardedBy.isEmpty { guardedBy = event.guardedBy }
     for config in event.kafkaConfigs { kafkaConfigs[config.name] = config.value }
     try validate(topic: topic)
   }
@@ -221,6 +229,7 @@ extension TopicSettings {
     event.queueBytesMaximum = UInt64(queueBytesMaximum)
     event.keysMaximum = UInt64(keysMaximum)
     event.producersMaximum = UInt64(producersMaximum)
+    event.guardedBy = guardedBy ?? ""
     event.kafkaConfigs = kafkaConfigs.sorted { $0.key < $1.key }.map { name, value in
       var config = Varve_Log_V1_KafkaConfig()
       (config.name, config.value) = (name, value)

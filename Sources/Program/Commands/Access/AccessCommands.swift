@@ -45,7 +45,7 @@ private struct AccessAddCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     // The secret is alone on standard output, so that a redirection makes a token file or a key file.
-    try await options.report(AccessOperations.add, grant.wholeRequest, console, text: \.secret)
+    try await options.report(AccessOperations.add, grant.wholeRequest(), console, text: \.secret)
     if !options.isJSON { try console.note("added \(grant.request.name); its secret is not shown again") }
   }
 }
@@ -75,7 +75,7 @@ private struct AccessChangeCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    try await options.report(AccessOperations.change, grant.wholeRequest, console) { "changed \($0.name)" }
+    try await options.report(AccessOperations.change, grant.wholeRequest(), console) { "changed \($0.name)" }
   }
 }
 
@@ -137,7 +137,7 @@ private struct GrantArguments: ArgumentGroup {
     )
     arguments.repeatedOption(
       "projection", \.projections, grant,
-      "Give the right queries, tables or sql on a projection, on one table as in `orders.payments=tables`, or on `*`."
+      "Give the right queries, tables, sql or append on a projection, on one table as in `orders.payments=tables`, or on `*`."
     )
     arguments.option(
       "certificate", \.request.certificate, .string(bytes: 1...1000),
@@ -158,7 +158,7 @@ private struct GrantArguments: ArgumentGroup {
   }
 
   private static let grant = ValueFormat<ProjectionGrants>(
-    name: "grant", accepted: "NAME=queries, NAME=tables or NAME=sql", placeholder: "NAME=RIGHT",
+    name: "grant", accepted: "NAME=queries, NAME=tables, NAME=sql or NAME=append", placeholder: "NAME=RIGHT",
     read: { text throws(ValueFormatError) in
       let parts = text.split(separator: "=").map(String.init)
       guard parts.count == 2, let right = ProjectionRight(rawValue: parts[1]) else {
@@ -167,9 +167,17 @@ private struct GrantArguments: ArgumentGroup {
       return ProjectionGrants([parts[0]: right])
     }, write: { $0.rights.text })
 
-  var wholeRequest: AccessOperations.Grant {
+  func wholeRequest() throws -> AccessOperations.Grant {
     var request = request
-    for grant in projections { request.projections.merge(grant.rights, uniquingKeysWith: max) }
+    for grant in projections {
+      try request.projections.merge(grant.rights) { one, other in
+        if one.includes(other) { return one }
+        if other.includes(one) { return other }
+        throw CommandFailure(
+          .usage, "one name cannot have both \(one.rawValue) and \(other.rawValue)",
+          hint: "name the tables, as in --projection bank=append --projection bank.accounts=tables")
+      }
+    }
     if let filesRight, let uid {
       request.files = AccessOperations.FileRights(right: filesRight, uid: uid, gid: gid, gids: gids)
     }

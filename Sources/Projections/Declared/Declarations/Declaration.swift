@@ -62,6 +62,8 @@ public struct Declaration: Sendable {
   public internal(set) var ignoredTypes: Set<String> = []
   public internal(set) var errorPolicy = ErrorPolicy()
   public internal(set) var isOrderFree = false
+  /// By table, and by the database's own name for the constraint.
+  public internal(set) var constraintNames: [String: [String: String]] = [:]
   public internal(set) var warnings: [Diagnostic] = []
   /// A digest of everything but white space, comments and the case of SQL words.
   public internal(set) var fingerprint = ""
@@ -80,6 +82,7 @@ public struct Declaration: Sendable {
   }
 
   public var topics: [TopicName] { inputs.map(\.topic) }
+  public var guardedTopic: TopicName? { inputs.first(where: \.isGuarded)?.topic }
 
   /// The counts of its parts, such as "1 table, 2 event types, 1 query".
   public var summary: String {

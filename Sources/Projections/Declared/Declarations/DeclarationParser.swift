@@ -53,6 +53,9 @@ struct DeclarationParser {
       do { try parseOrder(directive) } catch { errors.append(error) }
     }
     guard errors.isEmpty else { throw DeclarationError(declaration.name.text, errors, in: declaration.text) }
+    (declaration.schema.inputs, declaration.schema.selectors) = (
+      declaration.inputs, declaration.handlers.map(\.selector)
+    )
     declaration.fingerprint = declaration.wholeFingerprint(readerParts: readerParts)
     declaration.warnings = Diagnostic.list(
       .warning, emptyTables + declaration.mismatches(with: samples), in: declaration.text)
@@ -116,6 +119,11 @@ struct DeclarationParser {
         }
         if input.topic.text.hasPrefix("changes.\(declaration.name).") {
           throw directive.error("a projection cannot read its own changes")
+        }
+        if input.isGuarded && directives.count > 1 {
+          throw directive.error(
+            "a guarded topic must be the only topic of its projection",
+            hint: "join it with other topics in a second projection")
         }
         declaration.inputs.append(input)
       } catch {
@@ -197,6 +205,7 @@ struct DeclarationParser {
       }
     }
     declaration.schema.relations = checker.relations
+    declaration.constraintNames = checker.constraintNames
   }
 
   /// Returns false if the definition has an error.
@@ -272,7 +281,9 @@ struct DeclarationParser {
       errors += unknown.map {
         $0.error(
           ":\($0.text) is not in the signature of \(selector.label)",
-          hint: selector.hint(forUnknown: $0.text, samples))
+          hint: $0.text == "_caller"
+            ? "only a guard knows the caller: add `guarded` to @from"
+            : selector.hint(forUnknown: $0.text, samples))
       }
       guard unknown.isEmpty else { continue }
       do {

@@ -46,6 +46,8 @@ public struct Revision: Equatable, Sendable {
   public var text: String { event.text }
   public var actor: String { event.actor }
   public var milliseconds: Int64 { event.timeMs }
+  /// The offset of the first event that the guard has accepted; nil if the revision has no guard.
+  var guardedFrom: Int64? { event.hasGuardedFrom ? event.guardedFrom : nil }
 
   init(_ event: ProjectionDeclared) throws {
     guard let name = ProjectionName(event.projection), (1..<Int32.max).contains(event.revision),

@@ -47,6 +47,8 @@ public struct DeclarationPlan: Sendable {
   private var passedGaps: Positions = [:]
   /// A revision that a repair has removed, and that is stored again as it was.
   private var restored: Revision?
+  /// The offset since which the projection has guarded its topic without a break.
+  private var guardedFrom: Int64?
 
   private var descriptorSets: [ByteBuffer] {
     declaration.inputs.contains(where: \.isProtobuf) ? declaration.schemas.descriptorSets : []
@@ -73,6 +75,7 @@ public struct DeclarationPlan: Sendable {
         "there are \(others.count) declared projections, which is the maximum", hint: "drop one")
     }
     try requireNoCycle(through: others)
+    try checkGuard(context)
     let unpublished = (running?.schema.changes ?? [:]).keys.filter { declaration.schema.changes[$0] == nil }
     try history.requireNoReader(
       of: try unpublished.map { try ChangeTopic.name(of: $0, in: name) }, from: name)
@@ -180,6 +183,33 @@ public struct DeclarationPlan: Sendable {
       hint: "the tables in use are kept; with --accept-loss, new ones are built from the events that remain")
   }
 
+  private mutating func checkGuard(_ context: DeclaredContext) throws {
+    let (log, name) = (context.log, declaration.name.text)
+    for topic in log.topics where topic.settings.guardedBy == name && topic.name != declaration.guardedTopic {
+      warnings.append("\(topic.name) loses its guard, and takes any event from any writer")
+    }
+    guard let guarded = declaration.guardedTopic else { return }
+    if context.isWrittenByNode(guarded) || context.settings.reserved.restrictedTopics.contains(guarded.text) {
+      throw DeclaredProjectionError(
+        "the node writes the topic \(guarded) itself, so the topic cannot be guarded")
+    }
+    guard log.hasTopic(guarded) else { return }
+    let topic = try log.topic(guarded)
+    if topic.settings.guardedBy == name {
+      guardedFrom = previous?.revisions.filter { $0.topics == [guarded] }.compactMap(\.guardedFrom).last
+    } else if let other = topic.settings.guardedBy {
+      throw DeclaredProjectionError(
+        "\(other) guards the topic \(guarded) already", hint: "read the topic without `guarded`")
+    } else if topic.partitions.count > 1 {
+      throw DeclaredProjectionError(
+        "\(guarded) has several partitions, but a guarded topic has one", hint: "choose a new topic")
+    } else if topic.partitions[0].extent().count > 0 {
+      warnings.append(
+        "the events that \(guarded) has are taken as they are, including their callers; its other writers are refused from now on"
+      )
+    }
+  }
+
   // MARK: Reasons why tables cannot be computed again
 
   /// The ends of the gaps ahead of tables, if new tables would lack more events than these.
@@ -271,6 +301,12 @@ public struct DeclarationPlan: Sendable {
       event.orderRevision = before.orderRevision
       if !options.rebuilds || !passedGaps.isEmpty { event.buildRevision = before.buildRevision }
     }
+    if let topic = declaration.guardedTopic {
+      // After a loss, the events that remain may depend on lost ones.
+      let isComplete = !options.acceptsLoss || !keptSources.isEmpty && passedGaps.isEmpty
+      event.guardedFrom =
+        try (isComplete ? guardedFrom : nil) ?? context.log.partition(PartitionID(topic, 0)).nextOffset.value
+    }
     for (partition, end) in passedGaps {
       for index in event.sources.indices where event.sources[index].topic == partition.topic.text {
         // The partition may have been added later.
@@ -315,6 +351,9 @@ extension DeclaredContext {
   func requireWritable(_ deadLetters: TopicName) throws {
     if isWrittenByNode(deadLetters) {
       throw DeclaredProjectionError("the topic \(deadLetters) is reserved, and cannot take rejected events")
+    }
+    if log.hasTopic(deadLetters), try log.topic(deadLetters).settings.guardedBy != nil {
+      throw DeclaredProjectionError("the topic \(deadLetters) is guarded, and cannot take rejected events")
     }
     if log.hasTopic(deadLetters), try log.topic(deadLetters).settings.cleanup.compacts {
       throw DeclaredProjectionError(

@@ -29,6 +29,12 @@ public final class DeclarationRegistry: TableRegistry {
   ) {
     context = DeclaredContext(
       settings, log: log, engine: engine, loop: loop, logger: logger, metrics: DeclaredMetrics(registry))
+    context.recordActivations.withLock {
+      $0 = { [weak self] in
+        guard let self else { return }
+        loop.spawn { await self.refreshReportingFailure() }
+      }
+    }
     engine.declared.withLock {
       $0 = DeclaredStatuses { [weak self] in self?.projections.flatMap(\.partitionStatuses) ?? [] }
     }
@@ -230,7 +236,13 @@ public final class DeclarationRegistry: TableRegistry {
         throw DeclaredProjectionError("\(error)")
       }
     }
-    for topic in plan.missingTopics { try await log.addTopic(topic, log.topicDefaults) }
+    if let topic = declaration.guardedTopic {
+      if !log.hasTopic(topic) { try await log.addTopic(topic, TopicSettings()) }
+      try await log.setGuard(of: topic, to: declaration.name.text)
+    }
+    for topic in plan.missingTopics where !log.hasTopic(topic) {
+      try await log.addTopic(topic, log.topicDefaults)
+    }
     let revision = try plan.revision(by: actor, context)
     // The running projection would remove the positions below, until it knows the new revision.
     let running = self[declaration.name]
@@ -251,7 +263,7 @@ public final class DeclarationRegistry: TableRegistry {
 
   /// Stores which revisions have come into use, so that no loss of tables brings back an earlier one.
   public func recordActivations() async throws {
-    guard context.log.acceptsAppends, !unrecordedActivations.isEmpty else { return }
+    guard context.log.acceptsAppends, !unrecordedActivations.isEmpty || !wrongGuards.isEmpty else { return }
     await changing.lock()
     defer { changing.unlock() }
     try await refresh()
@@ -260,11 +272,38 @@ public final class DeclarationRegistry: TableRegistry {
       (event.projection, event.revision) = (name.text, Int32(clamping: number))
       try await append(try event.record(of: name))
     }
+    try await correctGuards()
+  }
+
+  /// A topic is guarded for as long as the revision in use, or a later one that may still come into use, says so.
+  private var wrongGuards: [(topic: TopicName, projection: String?)] {
+    let history = history
+    var guards: [TopicName: String] = [:]
+    for (name, entry) in history.entries where !entry.isDropped {
+      for revision in entry.revisions
+      where revision.guardedFrom != nil && [entry.activated, entry.latest.number].contains(revision.number) {
+        guards[revision.topics[0]] = name.text
+      }
+    }
+    // A repair that removes a declaration must not open its topic.
+    func isInDoubt(_ name: String?) -> Bool {
+      name.flatMap { ProjectionName($0) }.map { history.entries[$0]?.lostRecords ?? history.lostRecords > 0 }
+        ?? false
+    }
+    return context.log.topics.filter {
+      $0.settings.guardedBy != guards[$0.name] && !isInDoubt($0.settings.guardedBy)
+    }.map { ($0.name, guards[$0.name]) }
+  }
+
+  /// Call it with the lock for changes.
+  private func correctGuards() async throws {
+    guard context.knowsAllDeclarations else { return }
+    for (topic, projection) in wrongGuards { try await context.log.setGuard(of: topic, to: projection) }
   }
 
   private var unrecordedActivations: [(ProjectionName, Int)] {
     projections.compactMap { projection in
-      projection.state.withLock { $0.active > $0.entry.activated ? (projection.name, $0.active) : nil }
+      projection.state.withLock { $0.chosen > $0.entry.activated ? (projection.name, $0.chosen) : nil }
     }
   }
 
@@ -283,6 +322,7 @@ public final class DeclarationRegistry: TableRegistry {
     var event = ProjectionDropped()
     (event.projection, event.actor, event.deletesTables) = (name.text, actor, deletesTables)
     try await append(try event.record(of: name))
+    try await correctGuards()
     for topic in topics { try await context.log.deleteTopic(topic) }
   }
 

@@ -36,6 +36,8 @@ final class DeclaredContext: Sendable {
   /// Builds take turns, a transaction at a time, so that together they use one core for writing.
   let buildTurns = AsyncSemaphore(permits: 1)
   let history = LockedValue(DeclarationHistory())
+  /// Has the registry record activations now, instead of within a second.
+  let recordActivations = LockedValue<(@Sendable () -> Void)?>(nil)
 
   init(
     _ settings: DeclaredSettings, log: EventLog, engine: ProjectionEngine, loop: EventLoop, logger: Logger,

@@ -16,12 +16,10 @@ extension DeclaredProjection: PublishedTables {
     throw notBuilt
   }
 
-  /// A follower may learn during a request that the leader has swapped, shortly before it does so itself.
+  /// The log may record an activation during a request, shortly before this node swaps.
   private func tablesAfterSwap() async throws(QueryError) -> OpenGeneration {
     if let tables = state.withLock({ $0.served }) { return tables }
-    if context.log.replica != nil {
-      _ = await wait(atMost: Failover.waitMaximum) { $0.served === $0.live.tables }
-    }
+    _ = await wait(atMost: Failover.waitMaximum) { $0.served === $0.live.tables }
     return try tablesInUse()
   }
 
@@ -262,6 +260,11 @@ public struct DeclaredStatus: Sendable {
   public func skipping(because reason: String) throws -> OperatorDecision? {
     let costly = (failure as? DeclaredProjectionError)?.event
     guard let revision = state?.revision, let stop = costly ?? state?.failure else { return nil }
+    if stop.offset.value >= revision.guardedFrom ?? .max {
+      throw DeclaredProjectionError(
+        "the guard has accepted this event, so it cannot be skipped",
+        hint: "apply a file that accepts the event")
+    }
     var decision = OperatorDecision(skipping: stop, in: revision.name, reason: reason)
     decision.topicID = revision.id(of: stop.partition.topic) ?? ""
     if costly != nil { decision.rowsFingerprint = try revision.parse().rowsFingerprint }

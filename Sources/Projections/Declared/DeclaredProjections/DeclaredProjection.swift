@@ -28,6 +28,8 @@ public final class DeclaredProjection: Sendable {
     var runningRevision = 0
     /// The newest revision that this process has had in use.
     var newestUsed = 0
+    /// The newest revision with a guard whose tables have been ready for its activation.
+    var newestReady = 0
     var lifeCycle = TablesLifeCycle()
     var holdsLog = true
     var sizeBytes = 0
@@ -36,6 +38,8 @@ public final class DeclaredProjection: Sendable {
 
     /// The newest revision that is known to have been in use.
     var active: Int { max(newestUsed, entry.activated) }
+    /// The revision that the log records as active, or is about to.
+    var chosen: Int { max(active, newestReady) }
 
     /// The tables in use, unless their revision has been replaced: its views may show rows that are hidden now.
     var served: OpenGeneration? {
@@ -52,6 +56,7 @@ public final class DeclaredProjection: Sendable {
   let context: DeclaredContext
   let state: LockedValue<State>
   let sending = AsyncMutex()
+  let appends: PendingAppends
   /// Nil with PostgreSQL.
   let snapshots: TablesSnapshots?
   private let counts: DeclaredCounts
@@ -64,6 +69,7 @@ public final class DeclaredProjection: Sendable {
     (name, self.context, state) = (entry.latest.name, context, LockedValue(State(entry: entry)))
     counts = DeclaredCounts(of: name, context)
     snapshots = TablesSnapshots(of: name, context)
+    appends = PendingAppends(on: context.loop)
     notifier = PositionNotifier(0, time: context.time)
     state.withLock {
       $0.maintenance.task = context.loop.spawn { [self] in await retry(\.maintenance, maintain) }
@@ -77,7 +83,7 @@ public final class DeclaredProjection: Sendable {
     let hasWork = state.withLock { state in
       let before = exchange(&state.entry, with: entry)
       return before.latest.number != entry.latest.number
-        || entry.activated > max(before.activated, state.newestUsed)
+        || entry.activated > max(before.activated, state.newestUsed, state.newestReady)
     }
     if hasWork { supervise() }
   }
@@ -268,7 +274,10 @@ public final class DeclaredProjection: Sendable {
       var isServed: Bool { self.state.withLock { $0.served != nil } }
       if isServed { try await follower.step(beforeWaiting: recordWorking) }
       recordWorking()
-      while isServed { try await follower.step() }
+      let appender = Appender(of: self, follower)
+      while isServed {
+        if try await !appender.serveRound() { try await follower.step() }
+      }
     }
   }
 
@@ -326,9 +335,27 @@ public final class DeclaredProjection: Sendable {
     guard let live else { return .rebuild }
     let goal = try live.goal(target)
     let step = state.withLock { $0.lifeCycle.step(towards: goal) }
-    if step == .revise, try await !paused({ try await live.adopt(target) }) { return .rebuild }
+    if step == .revise, try await !adopt(target, in: live) { return .rebuild }
     if step == .keep || step == .revise { try await publish(live) }
     return step
+  }
+
+  /// Returns false if the revision needs new tables after all.
+  private func adopt(_ target: Revision, in live: OpenGeneration) async throws -> Bool {
+    let accepted = try target.acceptedEnd(in: context.log)
+    while needsActivation(target) && !(context.log.acceptsAppends && live.state.positions.reaches(accepted)) {
+      if state.withLock({ $0.served == nil || $0.live.failure != nil && !accepted.isEmpty }) { return false }
+      try await context.time.sleep(for: Self.activationInterval)
+    }
+    return try await paused {
+      if needsActivation(target) {
+        guard try live.state.positions.reaches(target.acceptedEnd(in: context.log)),
+          try live.goal(target) == .sameRows
+        else { return false }
+        try await activate(target)
+      }
+      return try await live.adopt(target)
+    }
   }
 
   /// Deletes unfinished generations, and returns the one of a revision that is to be resumed.
@@ -441,8 +468,16 @@ public final class DeclaredProjection: Sendable {
   }
 
   func swap(to tables: OpenGeneration) async throws {
-    let old = live
+    let (old, revision) = (live, tables.state.revision)
+    while needsActivation(revision) && !context.log.acceptsAppends {
+      try await catchUp(tables, to: try revision.acceptedEnd(in: context.log))
+      try await context.time.sleep(for: Self.activationInterval)
+    }
     try await paused {
+      if needsActivation(revision) {
+        try await catchUp(tables, to: try revision.acceptedEnd(in: context.log))
+        try await activate(revision)
+      }
       // Readers have seen the old positions, which must not go back.
       var goal = try tables.state.revision.ends(in: context.log)
       for (partition, end) in goal { goal[partition] = min(end, old?.state.positions[partition] ?? 0) }

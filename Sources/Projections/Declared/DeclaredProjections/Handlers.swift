@@ -6,6 +6,7 @@ import EventFields
 public import Log
 import Observability
 import Projections
+import Publishing
 import Runtime
 
 /// An event that does not match its signature, or that the tables have refused.
@@ -56,6 +57,9 @@ struct DecodedEvents: Sendable {
   /// Events without a type have the empty one.
   var types: [String] = []
   var faults: [Int: Fault] = [:]
+  /// The key of each event, if the topic is guarded.
+  var keys: [KeyHistory?] = []
+  var receipts: [Int: (Receipt, time: Int64)] = [:]
   fileprivate var typeIndexes: [String: Int] = [:]
   fileprivate var bytes = 0
 
@@ -94,12 +98,13 @@ extension Declaration.Handler {
 final class HandlerDecoder {
   private var decoder: EventDecoder
   private let topics: [TopicName]
+  private let isGuarded: Bool
   /// The translators of the inputs in the format `captured`.
   private var captured: [CapturedJSON?]
   private var prepared: Set<PartitionID> = []
 
   init(_ declaration: Declaration) {
-    topics = declaration.topics
+    (topics, isGuarded) = (declaration.topics, declaration.guardedTopic != nil)
     captured = declaration.inputs.map { $0.format == .captured ? CapturedJSON() : nil }
     decoder = EventDecoder(
       inputs: declaration.inputs, handlers: declaration.handlers.map { ($0.selector, $0.parameterNames) },
@@ -150,6 +155,10 @@ final class HandlerDecoder {
           output.faults[output.events.count] = .init(
             kind: error.kind.rawValue, cause: error.message, value: error.value)
         }
+        if isGuarded {
+          if let key = record.key { output.keys.append(KeyHistory(of: key.withUnsafeBytes { ByteBuffer(copying: $0) })) } else { output.keys.append(nil) }
+        }
+        if let receipt = Receipt(in: record) { output.receipts[output.events.count] = (receipt, record.timestamp) }
         let type = output.index(ofType: decoder.type ?? "")
         output.events.append(
           .init(
@@ -228,16 +237,20 @@ final class HandlerRunner {
   var failedHandler: String? { (overdue?.statement ?? writer.failedStatement).map { labels[$0] } }
   var failedEvent: Int? { overdue?.event ?? writer.failedEvent }
 
-  /// Applies a range of events, and returns its end. It throws at the first event that the tables refuse.
-  func run(_ decoded: DecodedEvents, _ range: Range<Int>, in tables: Tables) async throws(DatabaseError)
-    -> Int
-  {
-    var next = range.lowerBound
-    writer.mayDropChanges = false
-    try await writer.write(to: tables) { () throws(DatabaseError) in
-      _ = try await run(decoded, from: &next, to: range.upperBound, in: tables, endsAfter: { _ in false })
+  /// Applies the events of requests, within `writer.write`. It throws at the first event that the tables refuse.
+  ///
+  /// - Parameter beginsRequest: true for the index of a request's first event. The timeout applies to a whole request.
+  func run(_ decoded: DecodedEvents, _ range: Range<Int>, in tables: Tables, beginsRequest: (Int) -> Bool) async throws(DatabaseError) {
+    var (next, done, began) = (range.lowerBound, range.lowerBound, clock?.monotonic)
+    let isLate = try await run(decoded, from: &next, to: range.upperBound, in: tables) { _ in
+      done += 1
+      guard done < range.upperBound, let now = clock?.monotonic else { return false }
+      if beginsRequest(done) { began = now }
+      return now.since(began ?? now) > timeout
     }
-    return next
+    guard isLate else { return }
+    overdue = (next, nil)
+    throw .exceeded(.time(timeout))
   }
 
   /// Applies a range of events, marks those that the tables refuse, and returns the index of the next event.
@@ -273,7 +286,7 @@ final class HandlerRunner {
         }
       }
     }
-    writer.mayDropChanges = true
+    
     try await writer.write(to: tables) { () throws(DatabaseError) in
       while next < range.upperBound && !hasEnded {
         let (start, calm) = (next, eventsRun - rollbacks.last)

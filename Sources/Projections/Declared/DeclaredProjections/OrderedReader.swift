@@ -106,6 +106,9 @@ final class OrderedReader {
     if let groupEnd, positions.reaches(groupEnd) { self.groupEnd = nil }
   }
 
+  /// Passes events without reading them.
+  func skip(_ partition: PartitionID, to position: Int64) { (positions[partition], queues[partition]) = (position, nil) }
+
   /// Moves the end of a group beyond a batch of a transaction; false if the batch has to wait for an open transaction.
   private func extend(
     _ end: inout Positions?, over batch: RecordBatch, of id: PartitionID, from cut: Positions
@@ -314,6 +317,8 @@ private final class BatchQueue {
 /// The ends of some partitions. Take them before reading, so that the wait afterwards misses no append.
 struct AppendWatch {
   private let ends: [(Partition, LogOffset)]
+  /// Requests whose next arrival ends the wait too.
+  var appends: PendingAppends?
 
   init(_ partitions: [Partition]) { ends = partitions.map { ($0, $0.extent().end) } }
 
@@ -329,6 +334,7 @@ struct AppendWatch {
         return
       }
     }
+    if appends?.notify({ _ = loop.post { _ in condition.wake() } }) == false { return }
     if await condition.wait(until: loop.deadline(in: timeout)) == .cancelled { throw CancellationError() }
   }
 }

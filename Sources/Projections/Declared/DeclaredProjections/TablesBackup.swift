@@ -163,7 +163,8 @@ extension TableReader {
     of declaration: Declaration,
     to perform: (@escaping @Sendable (Tables) async throws -> Void) async throws -> Void
   ) async throws {
-    for shape in try SchemaShape(of: [TablesState.schema]).tables + declaration.shapes {
+    let receipts = try SchemaShape(of: [EngineTables.schema]).tables.filter { $0.name == "varve_answers" }
+    for shape in try receipts + SchemaShape(of: [TablesState.schema]).tables + declaration.shapes {
       let name = DynamicSQL.quoted(shape.name)
       let columns = shape.columns.map(DynamicSQL.quoted).joined(separator: ", ")
       let values = shape.columns.indices.map { "?\($0 + 1)" }.joined(separator: ", ")

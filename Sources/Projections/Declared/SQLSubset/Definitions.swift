@@ -38,9 +38,17 @@ extension SQLChecker {
           hint: "remove it, and delete the dependent rows with a second statement in the handler")
       }
       try item.allow("contype", "conname", "keys", "raw_expr", "initially_valid")
+      func name(_ reported: [String], _ parts: [String]) {
+        let name =
+          item.has("conname") ? item.string("conname") : ([table.name] + parts).joined(separator: "_")
+        for word in reported { constraintNames[table.name, default: [:]][word] = name }
+      }
       switch (kind, index) {
       case ("CONSTR_NULL", _): break
-      case ("CONSTR_NOTNULL", let index?): table.columns[index].isNullable = false
+      case ("CONSTR_NOTNULL", let index?):
+        table.columns[index].isNullable = false
+        name(
+          ["\(table.name)_\(table.columns[index].name)_not_null"], [table.columns[index].name, "not_null"])
       case ("CONSTR_DEFAULT", let index?):
         let (column, expression) = (table.columns[index], try item.child("raw_expr"))
         let value = try translator.expression(expression)
@@ -54,8 +62,10 @@ extension SQLChecker {
         // The name appears in the error for a rejected event.
         let subject =
           item.has("conname") ? item.string("conname") : index.map { table.columns[$0].name } ?? table.name
-        let name = SQL(name: "check \(checks.count + 1) (\(subject.prefix(48)))")
-        checks.append("CONSTRAINT \(name) CHECK \(try translator.condition(item.child("raw_expr")).sql)")
+        let stored = "check \(checks.count + 1) (\(subject.prefix(48)))"
+        name([stored], index == nil ? ["check"] : [subject, "check"])
+        checks.append(
+          "CONSTRAINT \(SQL(name: stored)) CHECK \(try translator.condition(item.child("raw_expr")).sql)")
       case ("CONSTR_PRIMARY", _), ("CONSTR_UNIQUE", _):
         let names = try Self.key(
           index.map { [table.columns[$0].name] } ?? item.names("keys"), of: table, at: item
@@ -66,6 +76,8 @@ extension SQLChecker {
             hint: "a key of several columns is written primary key (a, b)")
         }
         if kind == "CONSTR_UNIQUE" { uniqueKeys.append(names) } else { table.key = names }
+        let number = kind == "CONSTR_UNIQUE" ? uniqueKeys.count : 0
+        name([table.nameOfKey(number), table.qualified(names)], number == 0 ? ["pkey"] : names + ["key"])
       default: throw item.unsupported
       }
     }
@@ -98,8 +110,7 @@ extension SQLChecker {
 
   /// - Parameter number: 0 for the primary key.
   private static func constraints(forKey key: [String], number: Int, of table: Relation) -> [SQL] {
-    // PostgreSQL names an index after its constraint, and its own choice could be the name of a later table.
-    let name = SQL(name: "\(table.name) key\(number == 0 ? "" : String(number))")
+    let name = SQL(name: table.nameOfKey(number))
     let constraint: SQL =
       "CONSTRAINT \(name) \(number == 0 ? "PRIMARY KEY" : "UNIQUE") (\(key.map(SQL.init(name:))))"
     let columns = table.columns.filter { key.contains($0.name) && $0.hasLength }
@@ -169,6 +180,7 @@ extension SQLChecker {
       details[table.name]?.parts.append(limit)
     }
     indexes.insert(name)
+    if isUnique { constraintNames[table.name, default: [:]][table.qualified(columns.map(\.name))] = name }
     if isUnique { details[table.name, default: Details()].uniqueKeys.append(Set(columns.map(\.name))) }
     return .index(name: name, table: table.name, isUnique: isUnique, create: sql, createTable: createTable)
   }
@@ -253,6 +265,16 @@ extension SQLChecker {
       throw node.error(
         "\(name) is a key word, and cannot be used as a name", hint: "choose another, such as \(name)_id")
     }
+  }
+}
+
+extension Relation {
+  /// PostgreSQL names an index after its constraint, and its own choice could be the name of a later table.
+  fileprivate func nameOfKey(_ number: Int) -> String { "\(name) key\(number == 0 ? "" : String(number))" }
+
+  /// A key as SQLite's errors name it.
+  fileprivate func qualified(_ columns: [String]) -> String {
+    columns.map { "\(name).\($0)" }.joined(separator: ", ")
   }
 }
 

@@ -21,6 +21,8 @@ public struct SQLChecker: Sendable {
   /// The weight of each view that was defined here, and of its columns.
   var weights: [String: (total: Int, columns: [Int])] = [:]
   var indexes: Set<String> = []
+  /// The names of each table's constraints, by `EventWriter.failedConstraint`. Unnamed ones are named as PostgreSQL would name them.
+  public internal(set) var constraintNames: [String: [String: String]] = [:]
 
   public init(_ relations: [Relation] = []) { self.relations = relations }
 

@@ -25,8 +25,12 @@ public struct Grantor: Sendable {
     for (key, right) in other.projections.rights.sorted(by: { $0.key < $1.key })
     where own.permission < .node || !own.isOperator {
       let (projection, member) = ProjectionGrants.parts(of: key)
+      // A grant stays with the name, whose next revision may read any topic.
+      if right == .append && !own.isOperator {
+        return "the right manage on all topics, which is needed to grant append"
+      }
       // A query may choose rows by its caller's name, and the grantor chooses that name.
-      let (needed, table) = right == .queries ? (.tables, nil) : (right, member)
+      let (needed, table) = right.includes(.tables) ? (right, member) : (.tables, nil)
       if !own.projections.allow(needed, on: projection, member: table) {
         return "the right \(needed.rawValue) on \(table == nil ? projection : key)"
       }

@@ -29,7 +29,7 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
     }
   }
 
-  enum Step: Hashable {
+  package enum Step: Hashable {
     case member(String)
     case element(Int)
     case eachMember, eachElement
@@ -44,6 +44,9 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
 
   /// True if the path has a wildcard, so that its handler runs once for each element or member.
   public var isRepeated: Bool { steps.contains { $0.isWildcard } }
+
+  /// Nil if the field is not in the value.
+  package var stepsInValue: [Step]? { root == .value ? steps : nil }
 
   /// The steps up to and including the last wildcard.
   var repeatedSteps: [Step] { steps.lastIndex { $0.isWildcard }.map { Array(steps[...$0]) } ?? [] }

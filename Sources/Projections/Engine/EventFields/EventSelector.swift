@@ -25,6 +25,8 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
     var hasFields: Bool { self != .text && self != .bytes }
   }
 
+  /// The header in which a guard records who has sent an event.
+  public static let callerHeader = "varve_caller"
   static let capturedTopics = ["canal", "canal_separate"]
 
   public var topic: TopicName
@@ -32,6 +34,8 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
   /// The header with the type of an event; nil if a field has it.
   public internal(set) var typeHeader: String? = EventPayloads.typeHeader
   public internal(set) var typeField: EventPath?
+  /// True if the topic takes only events that the handlers have accepted.
+  public private(set) var isGuarded = false
 
   public init(_ topic: TopicName) { self.topic = topic }
 
@@ -40,14 +44,20 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
     let start = scanner.skipSpace()
     topic = try scanner.topic()
     var ahead = scanner
-    if !ahead.isAtEnd(), !ahead.take(keyword: "typed") { format = try Self.format(&scanner, schemas) }
+    if !ahead.isAtEnd(), !ahead.take(keyword: "typed"), !ahead.take(keyword: "guarded") {
+      format = try Self.format(&scanner, schemas)
+    }
     if format == .captured && !Self.capturedTopics.contains(topic.text) {
       throw SourceError(
         at: start, "\(topic) is not a topic of captured changes",
         hint: topic.text.suggestion(among: Self.capturedTopics))
     }
     if format != .captured, scanner.take(keyword: "typed") { try parseTypeSource(&scanner, schemas) }
-    try scanner.finish(usage: "@from TOPIC [FORMAT] [typed by header NAME | typed by field PATH]")
+    isGuarded = scanner.take(keyword: "guarded")
+    if isGuarded && format != .json {
+      throw SourceError(at: start, "a guarded topic must have the format json")
+    }
+    try scanner.finish(usage: "@from TOPIC [FORMAT] [typed by header NAME | typed by field PATH] [guarded]")
   }
 
   private static func format(_ scanner: inout DirectiveScanner, _ schemas: EventSchemas) throws(SourceError)
@@ -98,10 +108,12 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
 
   /// The arguments in a canonical form.
   public var description: String {
-    let text = EventSelector.quoted(topic.text) + (format == .json ? "" : " \(format.text)")
-    if let typeField { return "\(text) typed by field \(typeField)" }
-    guard let typeHeader, typeHeader != EventPayloads.typeHeader else { return text }
-    return "\(text) typed by header \(EventSelector.quoted(typeHeader))"
+    var text = EventSelector.quoted(topic.text) + (format == .json ? "" : " \(format.text)")
+    if let typeField { text += " typed by field \(typeField)" }
+    if let typeHeader, typeHeader != EventPayloads.typeHeader {
+      text += " typed by header \(EventSelector.quoted(typeHeader))"
+    }
+    return isGuarded ? "\(text) guarded" : text
   }
 }
 
@@ -152,7 +164,12 @@ public struct EventSelector: Sendable, CustomStringConvertible {
       return try scope.type(of: path, written: written, at: offset)
     }
     try scanner.finish(usage: "@on TYPE, ... [from TOPIC] (PATH TYPE, ...)")
-    let builtIn = scope.builtInFields(wildcards: signature.repeatedSteps.filter(\.isWildcard))
+    var builtIn = scope.builtInFields(wildcards: signature.repeatedSteps.filter(\.isWildcard))
+    if inputs.contains(where: \.isGuarded) {
+      // The field is required, because NULL would pass every check that compares it.
+      let header = EventPath(root: .header, steps: [.member(EventInput.callerHeader)])
+      builtIn.append(Signature.Field(path: header, type: .text, name: "_caller"))
+    }
     for (root, offset) in roots where !builtIn.contains(where: { $0.path.root == root }) {
       throw SourceError(
         at: offset, "the signature has no wildcard for \(root.text)",

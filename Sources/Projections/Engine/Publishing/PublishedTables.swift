@@ -104,6 +104,9 @@ public struct PublishedSchema: Sendable {
   public var queries: [Query]
   /// The relations that have a change topic, each with the columns besides its key by which a stream may be filtered.
   public var changes: [String: [String]]
+  /// The topics of a declared projection, to which clients may append, and the events that its handlers take.
+  public var inputs: [EventInput] = []
+  public var selectors: [EventSelector] = []
 
   public init(_ relations: [Relation], queries: [Query] = [], changes: [String: [String]] = [:]) {
     (self.relations, self.queries, self.changes) = (relations, queries, changes)

@@ -39,7 +39,8 @@ public struct CrashModel: Hashable, Sendable {
   public static let tornAnywhere = CrashModel(atomicBytes: 1, names: .unordered, dataBeforeSize: false)
   /// Like `hostile`, with writes that end at any byte. Unlike `tornAnywhere` it leaves no hole within a sector, which the log cannot
   /// tell from damage to an acknowledged batch.
-  public static let cutAnywhere = CrashModel(atomicBytes: 1, names: .unordered, dataBeforeSize: false, writesInOrder: true)
+  public static let cutAnywhere = CrashModel(
+    atomicBytes: 1, names: .unordered, dataBeforeSize: false, writesInOrder: true)
   /// A journaling file system in its default mode.
   public static let journaled = CrashModel(atomicBytes: 512, names: .journaled, dataBeforeSize: true)
 }
@@ -107,7 +108,8 @@ struct FileSurvival {
   }
 
   private static func draw(
-    _ changes: [FileChange], _ model: CrashModel, _ random: SeededRandom) -> Pattern {
+    _ changes: [FileChange], _ model: CrashModel, _ random: SeededRandom
+  ) -> Pattern {
     let atomicBytes = model.atomicBytes
     let writes = changes.indices.filter { changes[$0].writtenRange != nil }
     guard !writes.isEmpty else { return .everything }

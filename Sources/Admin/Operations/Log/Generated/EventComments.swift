@@ -131,6 +131,7 @@ enum EventComments {
     varve.declarations.v1.ProjectionDeclared.descriptor_sets The FileDescriptorSets of the user's protobuf events.
     varve.declarations.v1.ProjectionDeclared.stops_at_unknown_types True if an event of an unknown type stops the projection.
     varve.declarations.v1.ProjectionDeclared.reserved_prefixes The beginnings of the names of reserved topics at that time, which depend on the configuration.
+    varve.declarations.v1.ProjectionDeclared.guarded_from Set if the projection guards its topic. The guard has accepted the events from this offset on, so none of them may be rejected.
     varve.declarations.v1.ProjectionDropped A projection was ended. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped.deletes_tables True if every node deletes its tables.
     varve.declarations.v1.RevisionActivated The leader's tables in use have a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
@@ -230,6 +231,7 @@ enum EventComments {
     varve.log.v1.TopicSettings.append_time Records have the time of their append instead of their producer's.
     varve.log.v1.TopicSettings.compaction_lag_maximum_ms A record is compacted at most this long after a newer one with its key was appended; not set: no limit.
     varve.log.v1.TopicSettings.kafka_configs The settings that Kafka clients have set, sorted by name.
+    varve.log.v1.TopicSettings.guarded_by The projection that alone may append to the topic; empty if there is none. Clients cannot set it.
     varve.log.v1.KafkaConfig A topic setting by its name in Kafka, with the value that a client has sent.
     varve.log.v1.KafkaConfig.name For example `min.insync.replicas`.
     varve.log.v1.KafkaConfig.value The text of the request, unchanged.

@@ -220,6 +220,9 @@ public struct Varve_Log_V1_TopicSettings: Protobuf.Message {
   /// The settings that Kafka clients have set, sorted by name.
   public var kafkaConfigs: [Varve_Log_V1_KafkaConfig] = []
 
+  /// The projection that alone may append to the topic; empty if there is none. Clients cannot set it.
+  public var guardedBy: String = ""
+
   private var _retentionMs: UInt64?
   private var _retentionBytes: UInt64?
   private var _compactionLagMaximumMs: UInt64?
@@ -247,6 +250,7 @@ public struct Varve_Log_V1_TopicSettings: Protobuf.Message {
     .plain(18, .bool, MemoryLayout<Self>.offset(of: \.appendTime)),
     .optional(19, .uint64, MemoryLayout<Self>.offset(of: \._compactionLagMaximumMs)),
     .repeated(20, Varve_Log_V1_KafkaConfig.self, MemoryLayout<Self>.offset(of: \.kafkaConfigs)),
+    .plain(21, .string, MemoryLayout<Self>.offset(of: \.guardedBy)),
   ])
 }
 

@@ -40,6 +40,16 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   /// The beginnings of the names of reserved topics at that time, which depend on the configuration.
   var reservedPrefixes: [String] = []
 
+  /// Set if the projection guards its topic. The guard has accepted the events from this offset on, so none of them may be rejected.
+  var guardedFrom: Int64 {
+    get { self._guardedFrom ?? 0 }
+    set { self._guardedFrom = newValue }
+  }
+  var hasGuardedFrom: Bool { self._guardedFrom != nil }
+  mutating func clearGuardedFrom() { self._guardedFrom = nil }
+
+  private var _guardedFrom: Int64?
+
   init() {}
 
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.ProjectionDeclared", [
@@ -54,6 +64,7 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .repeated(9, .bytes, MemoryLayout<Self>.offset(of: \.descriptorSets)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.stopsAtUnknownTypes)),
     .repeated(11, .string, MemoryLayout<Self>.offset(of: \.reservedPrefixes)),
+    .optional(15, .int64, MemoryLayout<Self>.offset(of: \._guardedFrom)),
   ])
 }
 

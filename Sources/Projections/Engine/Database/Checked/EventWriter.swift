@@ -52,8 +52,7 @@ public final class EventWriter {
   /// The changes of the observed tables, ordered by event, statement and key.
   public private(set) var changes: [(event: Int, change: RowChange)] = []
   public private(set) var changeBytes = 0
-  /// True to give up the changes when they exceed their memory, instead of failing.
-  public var mayDropChanges = false
+  /// True if the changes have exceeded their memory.
   public private(set) var hasDroppedChanges = false
   public private(set) var changedRows = 0
   /// The number of updates that have found no row.
@@ -63,6 +62,8 @@ public final class EventWriter {
   public private(set) var failedStatement: Int?
   /// The failed constraint in the database's own words, without values.
   public private(set) var failureDetail: String?
+  /// The database's name for that constraint, which `SQLChecker.constraintNames` translates.
+  public private(set) var failedConstraint: (table: String, name: String)?
 
   private let statements: [Statement]
   private let limits: WriteLimits
@@ -209,11 +210,8 @@ public final class EventWriter {
     row.normalizeReals(of: table.columns)
     changeBytes += row.memoryBytes
     if changeBytes > limits.changeBytesMaximum {
-      if mayDropChanges {
-        (changes, firstChange, hasDroppedChanges) = ([], 0, true)
-        return
-      }
-      rowFailure = .exceeded(.memory(bytes: limits.changeBytesMaximum))
+      (changes, firstChange, hasDroppedChanges) = ([], 0, true)
+      return
     }
     let isDeletion = statements[current.statement].checked.write?.kind == .delete
     changes.append((current.event, RowChange(table: table.name, row: row, isDeletion: isDeletion)))
@@ -237,14 +235,26 @@ public final class EventWriter {
     firstChange = changes.count
   }
 
-  private func fail(_ error: DatabaseError) -> DatabaseError {
+  private func fail(_ error: DatabaseError, constraint: String? = nil) -> DatabaseError {
+    failedConstraint = nil
     (failedEvent, failedStatement) = (current.event, current.statement)
     if error.isOutOfSpace, sqlite?.isDiskFull == false {
       return .exceeded(.size(bytes: limits.sizeBytesMaximum))
     }
     guard case .constraint(_, let reason) = error else { return error }
     failureDetail = DatabaseError.quoted(reason)
+    failedConstraint = (
+      statements[current.statement].checked.write?.table ?? "",
+      constraint ?? Self.constraint(inSQLite: reason)
+    )
     return .rejected(.constraint)
+  }
+
+  /// - Parameter message: such as `NOT NULL constraint failed: accounts.owner`.
+  private static func constraint(inSQLite message: String) -> String {
+    let subject = message.drop { $0 != ":" }.dropFirst(2)
+    return message.hasPrefix("NOT NULL")
+      ? String(subject.map { $0 == "." ? "_" : $0 }) + "_not_null" : String(subject)
   }
 
   // MARK: SQLite
@@ -341,9 +351,11 @@ public final class EventWriter {
   }
 
   /// Takes the failure of the oldest pending statement, and returns the error to throw for it.
-  func receive(failure: DatabaseError) -> DatabaseError {
+  func receive(failure: DatabaseError, in result: OpaquePointer) -> DatabaseError {
     guard let first = pending.first else { return failure }
     current = first
-    return fail(failure)
+    func field(_ code: Unicode.Scalar) -> String { PostgresErrorMapper.field(result, code) }
+    return fail(
+      failure, constraint: field("C") == "23502" ? "\(field("t"))_\(field("c"))_not_null" : field("n"))
   }
 }

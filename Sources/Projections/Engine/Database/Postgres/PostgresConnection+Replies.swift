@@ -209,7 +209,7 @@ extension PostgresConnection {
         case "57014": .exceeded(.time(checkedTimeout))
         default: error
         }
-      failure = eventWriter?.receive(failure: cause) ?? cause
+      failure = eventWriter?.receive(failure: cause, in: result) ?? cause
     }
     failure = failure ?? error
     switch (entry.kind, error) {

@@ -1,10 +1,10 @@
-import Core
+package import Core
 import Observability
 import Runtime
 
 /// A bounded queue of commands with round-robin scheduling between keys, so that a key with thousands of
 /// commands delays another key by one command at a time.
-struct CommandQueue<Item> {
+package struct CommandQueue<Item> {
   struct Limits: Hashable, Sendable {
     /// Commands of all keys.
     var total = 4096
@@ -12,7 +12,7 @@ struct CommandQueue<Item> {
     var perKey = 1024
   }
 
-  enum EnqueueResult: Equatable {
+  package enum EnqueueResult: Equatable {
     case queued
     /// The queue is full, altogether or for this key.
     case full(ofKey: Bool, maximum: Int)
@@ -25,12 +25,13 @@ struct CommandQueue<Item> {
   /// Keys with queued commands, in round-robin order.
   private var order: ArraySlice<ByteBuffer> = []
 
-  init(_ limits: Limits = Limits()) { self.limits = limits }
+  init(_ limits: Limits) { self.limits = limits }
+  package init() { self.init(Limits()) }
 
-  var isEmpty: Bool { count == 0 }
+  package var isEmpty: Bool { count == 0 }
 
   /// Adds a command.
-  mutating func add(_ item: Item, key: ByteBuffer) -> EnqueueResult {
+  package mutating func add(_ item: Item, key: ByteBuffer) -> EnqueueResult {
     if count >= limits.total { return .full(ofKey: false, maximum: limits.total) }
     if var queue = queues[key] {
       if queue.count >= limits.perKey { return .full(ofKey: true, maximum: limits.perKey) }
@@ -47,7 +48,7 @@ struct CommandQueue<Item> {
   }
 
   /// Removes up to `maximum` commands, one per key in turn.
-  mutating func take(_ maximum: Int) -> [Item] {
+  package mutating func take(_ maximum: Int) -> [Item] {
     var items: [Item] = []
     items.reserveCapacity(min(maximum, count))
     while items.count < maximum, let key = order.popFirst() {
@@ -67,7 +68,7 @@ struct CommandQueue<Item> {
   }
 
   /// Removes all commands.
-  mutating func drain() -> [Item] { take(count) }
+  package mutating func drain() -> [Item] { take(count) }
 }
 
 /// The type-independent part of a queued command. As a non-generic class it is passed by reference, without

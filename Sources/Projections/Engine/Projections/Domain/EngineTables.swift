@@ -1,4 +1,4 @@
-import Core
+package import Core
 package import Database
 package import Log
 
@@ -87,21 +87,24 @@ package enum EngineTables {
   // MARK: Replies
 
   /// The stored reply of a command.
-  struct StoredReply {
-    let nextOffset: Int64
-    let reply: ByteBuffer
+  package struct StoredReply {
+    package let partition: Int
+    package let nextOffset: Int64
+    package let reply: ByteBuffer
   }
 
-  static func storedReply(
+  package static func storedReply(
     _ command: ByteBuffer, _ tables: TableReader
   ) async throws(DatabaseError) -> StoredReply? {
     try await tables.first(
-      "SELECT next_offset, reply FROM varve_answers WHERE command = ?1", command
-    ) { row throws(DatabaseError) in StoredReply(nextOffset: try row.take(), reply: try row.take()) }
+      "SELECT partition, next_offset, reply FROM varve_answers WHERE command = ?1", command
+    ) { row throws(DatabaseError) in
+      StoredReply(partition: try row.take(), nextOffset: try row.take(), reply: try row.take())
+    }
   }
 
   /// Writes an engine record.
-  static func write(_ record: EngineRecord, _ tables: TableWriter) throws(DatabaseError) {
+  package static func write(_ record: EngineRecord, _ tables: TableWriter) throws(DatabaseError) {
     switch record {
     case .reply(let reply, let command, let position):
       try tables.write(

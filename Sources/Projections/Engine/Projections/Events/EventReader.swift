@@ -1,4 +1,4 @@
-import Core
+package import Core
 import Glibc
 import Log
 import Protobuf
@@ -171,7 +171,7 @@ public struct EventBatch<Event: Sendable>: Sendable {
 }
 
 /// A change of the engine's own tables at an event.
-enum EngineRecord: Sendable {
+package enum EngineRecord: Sendable {
   /// Stores the reply of a command.
   case reply(ByteBuffer, to: ByteBuffer, EventPosition)
   /// Deletes expired replies.

@@ -1,0 +1,114 @@
+import Core
+import Database
+import EventFields
+import Log
+import Projections
+import Publishing
+
+/// The records that some requests add to one partition, and the verdicts on these requests.
+struct AppendDraft {
+  private enum Verdict {
+    /// The request ends after this number of records.
+    case accepted(end: Int, versions: [Int64], isRepeated: Bool)
+    case settled(AppendRequest.Outcome)
+  }
+
+  static let versionHeader = "varve_version"
+
+  let partition: PartitionID
+  private(set) var records: [Record] = []
+  /// The request of each record, and the record's place in that request.
+  private(set) var origins: [(request: Int, event: Int)] = []
+  private var verdicts: [Verdict] = []
+  private let input: EventInput
+  private let log: EventLog
+  let time: Int64
+  private var versions: [KeyHistory: Int64] = [:]
+  private var receipts: [String: (receipt: Receipt, end: Int)] = [:]
+
+  init(_ partition: PartitionID, _ input: EventInput, at time: Int64, in log: EventLog) {
+    (self.partition, self.input, self.time, self.log) = (partition, input, time, log)
+  }
+
+  var requestCount: Int { verdicts.count }
+
+  mutating func refuse(_ refusal: AppendRequest.Refusal) { verdicts.append(.settled(.refused(refusal))) }
+
+  /// Adds the records of a request, unless the request is a retry or expects other versions.
+  ///
+  /// - Parameter tables: they have all earlier requests, except for those of this draft.
+  mutating func add(_ pending: PendingAppend, reading tables: TableReader) async throws(DatabaseError) {
+    if let receipt = pending.receipt, let verdict = try await repetition(of: receipt, in: tables) {
+      return verdicts.append(verdict)
+    }
+    let request = pending.request
+    if input.typeHeader == nil, let index = request.events.firstIndex(where: { $0.type != nil }) {
+      return refuse(
+        .init(.invalid, "the topic is typed by a field, so the type belongs in the value", event: index))
+    }
+    if !input.isGuarded, let index = request.events.firstIndex(where: { $0.version != nil }) {
+      return refuse(.init(.invalid, "only the keys of a guarded topic have versions", event: index))
+    }
+    var (reached, numbers): ([KeyHistory: Int64], [Int64]) = ([:], [])
+    for (index, event) in request.events.enumerated() where input.isGuarded {
+      let key = KeyHistory(of: event.key)
+      let version =
+        if let known = reached[key] ?? versions[key] { known } else { try await key.version(in: tables) }
+      if let expected = event.version, expected != version {
+        return refuse(
+          .init(
+            .wrongVersion, "the key has version \(version), not \(expected)", event: index, version: version))
+      }
+      reached[key] = version + 1
+      numbers.append(version + 1)
+    }
+    versions.merge(reached) { $1 }
+    for (index, event) in request.events.enumerated() {
+      var record = Record(key: event.key, value: event.value, timestamp: time)
+      func set(_ header: String?, _ text: String?) {
+        if let header, let text { record.headers.append(RecordHeader(key: header, value: ByteBuffer(text))) }
+      }
+      set(input.typeHeader, event.type)
+      set(EventInput.callerHeader, request.caller)
+      set(Self.versionHeader, input.isGuarded ? String(numbers[index]) : nil)
+      records.append(record)
+      origins.append((verdicts.count, index))
+    }
+    if var receipt = pending.receipt {
+      receipt.versions = numbers
+      records[records.count - 1].headers.append(RecordHeader(key: Receipt.header, value: receipt.bytes))
+      receipts[receipt.id] = (receipt, records.count)
+    }
+    verdicts.append(.accepted(end: records.count, versions: numbers, isRepeated: false))
+  }
+
+  private func repetition(of receipt: Receipt, in tables: TableReader) async throws(DatabaseError) -> Verdict?
+  {
+    let reuse = Verdict.settled(.refused(.init(.keyReused, "this Idempotency-Key was used for other events")))
+    if let (earlier, end) = receipts[receipt.id] {
+      return earlier.content == receipt.content
+        ? .accepted(end: end, versions: earlier.versions, isRepeated: true) : reuse
+    }
+    guard let stored = try await EngineTables.storedReply(ByteBuffer(receipt.id), tables) else { return nil }
+    guard let earlier = Receipt(parsing: stored.reply), earlier.content == receipt.content else {
+      return reuse
+    }
+    // The topic may have grown since, which moves keys to other partitions.
+    let position = ConsistencyToken(
+      PartitionID(partition.topic, stored.partition), next: LogOffset(stored.nextOffset))
+    return .settled(.appended(position: position.text(in: log), versions: earlier.versions, isRepeated: true))
+  }
+
+  /// - Parameter first: the offset that the first record has got.
+  func outcomes(from first: LogOffset) -> [AppendRequest.Outcome] {
+    verdicts.map {
+      switch $0 {
+      case .settled(let outcome): outcome
+      case .accepted(let end, let versions, let isRepeated):
+        .appended(
+          position: ConsistencyToken(partition, next: first.advanced(by: end)).text(in: log),
+          versions: versions, isRepeated: isRepeated)
+      }
+    }
+  }
+}

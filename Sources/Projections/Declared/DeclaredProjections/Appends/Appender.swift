@@ -1,0 +1,118 @@
+import Core
+import Database
+import Declarations
+import EventFields
+import Log
+import Projections
+import Publishing
+import Runtime
+
+/// Serves the appends of clients on the leader, between the steps in which the tables in use follow the log.
+///
+/// A round takes the waiting requests, appends their events as one batch, and responds. The tables have all earlier rounds by then,
+/// including those of former leaders, so they know each receipt and each version.
+///
+/// `@unchecked Sendable`: confined to the loop of the tables.
+final class Appender: @unchecked Sendable {
+  /// The log has not confirmed a round. The tables are as they were.
+  private struct Unconfirmed: Error { let cause: LogError }
+
+  private let projection: DeclaredProjection
+  private let applier: TablesApplier
+  /// The end of all earlier rounds; nil until this node serves its first one.
+  private var end: Positions?
+
+  private var log: EventLog { projection.context.log }
+
+  init(of projection: DeclaredProjection, _ applier: TablesApplier) {
+    (self.projection, self.applier) = (projection, applier)
+    applier.appends = projection.appends
+  }
+
+  /// Returns false if the tables should take a step before the next round.
+  func serveRound() async throws -> Bool {
+    try Task.checkCancellation()
+    let revision = applier.state.revision
+    guard !projection.appends.isEmpty, projection.decides(by: revision) else { return false }
+    if end == nil || revision.guardedFrom != nil {
+      end = Positions(
+        try revision.partitions(in: log).map { ($0.id, $0.nextOffset.value) }, uniquingKeysWith: max)
+    }
+    guard applier.state.positions.reaches(end ?? [:]), revision.guardedFrom == nil || !applier.readsAhead
+    else { return false }
+    try await applier.reconcileChanges()
+    // A pause waits for the round, and then finds tables that have all accepted events.
+    try await applier.store.loop.runUncancelled { [self] in
+      var groups = Array(Dictionary(grouping: projection.appends.take(), by: \.partition))
+      defer { for (_, requests) in groups { respond(to: requests) { _ in .success(nil) } } }
+      while let (partition, requests) = groups.popLast() { try await serve(requests, for: partition) }
+    }
+    return revision.guardedFrom != nil
+  }
+
+  private func serve(_ requests: [PendingAppend], for partition: PartitionID) async throws {
+    func refuse(_ code: AppendRequest.Refusal.Code, _ message: String) {
+      respond(to: requests) { _ in .success(.refused(.init(code, message))) }
+    }
+    guard let input = applier.declaration.inputs.first(where: { $0.topic == partition.topic }),
+      input.format == .json
+    else {
+      return refuse(.invalid, "the projection does not read JSON from the topic \(partition.topic)")
+    }
+    let empty = AppendDraft(partition, input, at: projection.context.time.wall.milliseconds, in: log)
+    // Events that are in the log count, even if the tables fail afterwards and have to apply them again.
+    var outcomes: [AppendRequest.Outcome]?
+    defer { if let outcomes { respond(to: requests) { .success(outcomes[$0]) } } }
+    do {
+      if input.isGuarded {
+        try await applier.commit(requests, empty) { outcomes = try await append($0, at: $1) }
+      } else {
+        var draft = empty
+        try await applier.store.write(orThrow: { $0 as any Error }) { tables in
+          if applier.store.isShared { try await applier.requireKnownPositions(tables) }
+          for request in requests { try await draft.add(request, reading: tables.reader) }
+        }
+        outcomes = try await append(draft, at: nil)
+      }
+    } catch let error as Unconfirmed {
+      end = nil
+      switch error.cause {
+      case .notLeader, .conflict: respond(to: requests) { _ in .success(nil) }
+      case .notAllowed(let reason):
+        // The tables with the projection's own guard may still be on their way.
+        let owner = try? log.topic(partition.topic).settings.guardedBy
+        refuse(owner == nil || owner == projection.name.text ? .unavailable : .invalid, reason)
+      default: respond(to: requests) { _ in .failure(error.cause) }
+      }
+    } catch {
+      if outcomes == nil { refuse(.unavailable, "the tables cannot be written now") }
+      throw error
+    }
+  }
+
+  /// - Parameter expected: the offset at which a guard has applied the records.
+  private func append(_ draft: AppendDraft, at expected: LogOffset?) async throws -> [AppendRequest.Outcome] {
+    do throws(LogError) {
+      guard !draft.records.isEmpty else {
+        // Without an append, nothing else would show that no other node has become the leader.
+        try await log.passBarrier()
+        return draft.outcomes(from: .zero)
+      }
+      var options = AppendOptions(expectedNext: expected)
+      options.acceptedBy = expected == nil ? nil : projection.name.text
+      let receipt = try await log.partition(draft.partition).append(draft.records, options)
+      end?[draft.partition] = receipt.next.value
+      return draft.outcomes(from: receipt.first)
+    } catch {
+      throw Unconfirmed(cause: error)
+    }
+  }
+
+  private func respond(
+    to requests: [PendingAppend], with result: (Int) -> Result<AppendRequest.Outcome?, any Error>
+  ) {
+    EventLoop.coalescingWakeups {
+      for (index, request) in requests.enumerated() { request.waiter.resume(returning: result(index)) }
+    }
+  }
+}

@@ -1,0 +1,116 @@
+import Core
+import Declarations
+import EventFields
+import Log
+import Projections
+public import Publishing
+import Runtime
+
+/// The rule for the revisions of a guard: no tables in use, on any node, ever reject an event that the guard has accepted.
+///
+/// So the leader pauses the guard, lets the new tables take all accepted events, and records the activation in the log. No node uses
+/// the revision before that record, and no node decides by an earlier revision after it.
+extension DeclaredProjection {
+  static let activationInterval = Duration.milliseconds(100)
+
+  func needsActivation(_ revision: Revision) -> Bool {
+    revision.guardedFrom != nil && state.withLock { $0.entry.activated < revision.number }
+  }
+
+  /// Call it while the guard is paused, once the revision has taken all accepted events.
+  func activate(_ revision: Revision) async throws {
+    update { $0.newestReady = max($0.newestReady, revision.number) }
+    repeat {
+      try Task.checkCancellation()
+      context.recordActivations.withLock { $0 }?()
+    } while await !wait(atMost: .seconds(1), until: { $0.entry.activated >= revision.number })
+  }
+
+  /// True if the tables of a revision may decide requests now.
+  func decides(by revision: Revision) -> Bool {
+    guard context.log.acceptsAppends else { return false }
+    if revision.guardedFrom == nil { return true }
+    guard context.knowsAllDeclarations else { return false }
+    let activated = context.history.withLock {
+      $0.entries[name].flatMap { $0.isDropped ? nil : $0.activated }
+    }
+    return activated == revision.number && state.withLock { $0.chosen } == revision.number
+  }
+}
+
+extension Revision {
+  /// The position after the events that the guard has accepted; empty if there are none.
+  func acceptedEnd(in log: EventLog) throws -> Positions {
+    guard let guardedFrom, let partition = try partitions(in: log).first,
+      partition.nextOffset.value > guardedFrom
+    else { return [:] }
+    return [partition.id: partition.nextOffset.value]
+  }
+}
+
+extension DeclaredContext {
+  /// False while the log has a declaration, an activation or a drop that this node has not read, as after an election.
+  var knowsAllDeclarations: Bool {
+    // The topic is created with its first event.
+    let end = (try? log.partition(DeclarationHistory.partition).nextOffset) ?? .zero
+    return history.withLock { $0.next } == end
+  }
+}
+
+extension DeclarationRegistry {
+  /// Decides a request on the leader. Returns nil if nothing was done and the request should be sent again, and throws if the outcome
+  /// is unknown.
+  public func append(_ request: AppendRequest) async throws -> AppendRequest.Outcome? {
+    do {
+      let name = try TopicName(request.topic)
+      if context.isWrittenByNode(name) {
+        throw AppendRequest.Refusal(.invalid, "only the node appends to the topic \(name)")
+      }
+      guard let projection = ProjectionName(request.projection).flatMap({ self[$0] }) else { return nil }
+      let failure = projection.state.withLock { $0.live.failure }
+      if failure is ProjectionFailure || failure is DeclaredProjectionError {
+        throw AppendRequest.Refusal(.stopped, "the projection \(projection.name) has stopped")
+      }
+      let topic = try context.log.topic(name)
+      let (partition, share, receipt) = (
+        try request.partition(in: topic), try request.share(of: topic.settings), Receipt(of: request)
+      )
+      return try await suspend {
+        projection.appends.add(
+          PendingAppend(request: request, receipt: receipt, partition: partition, share: share, waiter: $0))
+      }.get()
+    } catch let refusal as AppendRequest.Refusal {
+      return .refused(refusal)
+    }
+  }
+}
+
+extension AppendRequest {
+  fileprivate func partition(in topic: Topic) throws(Refusal) -> PartitionID {
+    let indexes = events.map { KeyPartitioning.index(of: $0.key, partitions: topic.partitions.count) }
+    guard let first = indexes.first, indexes.allSatisfy({ $0 == first }) else {
+      throw Refusal(
+        .invalid, "the keys belong to different partitions of \(topic.name); send a request for each key")
+    }
+    return PartitionID(topic.name, first)
+  }
+
+  /// A request that the log would refuse must not take the other requests of its batch with it.
+  fileprivate func share(of settings: TopicSettings) throws(Refusal) -> Double {
+    var sizes = events.map { event -> Int in
+      let headers = (event.type.map { 256 + $0.utf8.count } ?? 0) + (caller?.utf8.count ?? 0)
+      return 96 + event.key.count + (event.value?.count ?? 0) + headers
+    }
+    // The receipt, and the header of the batch.
+    sizes[sizes.count - 1] += 160 + 20 * events.count
+    if let index = sizes.firstIndex(where: { $0 > settings.recordBytesMaximum }) {
+      throw Refusal(
+        .tooLarge, "an event with its headers has at most \(settings.recordBytesMaximum) bytes", event: index)
+    }
+    let share = Double(sizes.reduce(0, +)) / Double(settings.batchBytesMaximum)
+    if share > 0.5 {
+      throw Refusal(.tooLarge, "the events of a request have at most \(settings.batchBytesMaximum / 2) bytes")
+    }
+    return share
+  }
+}

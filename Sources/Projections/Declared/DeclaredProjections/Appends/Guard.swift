@@ -1,0 +1,146 @@
+import Core
+import Database
+import Declarations
+import EventFields
+import Log
+import Publishing
+import Runtime
+
+/// Decides one round of requests for a guarded topic, as if they had come one after another.
+///
+/// The records pass through the same decoder and handlers as in a replay, at the offsets and with the times that they will have in the
+/// log. Many requests run together. When the tables refuse one, the run is undone and repeated without that request.
+final class Guard {
+  /// The transaction has to be rolled back, and `decide` has to be called again.
+  struct Repetition: Error {}
+
+  private let requests: [PendingAppend]
+  private let empty: AppendDraft
+  private let first: Int64
+  private let declaration: Declaration
+  private let decoder: HandlerDecoder
+  private let runner: HandlerRunner
+  private var refusals: [Int: AppendRequest.Refusal] = [:]
+
+  /// - Parameter first: the offset that the first record will have.
+  init(
+    _ requests: [PendingAppend], _ empty: AppendDraft, from first: Int64, _ declaration: Declaration,
+    _ decoder: HandlerDecoder, _ runner: HandlerRunner
+  ) {
+    (self.requests, self.empty, self.first) = (requests, empty, first)
+    (self.declaration, self.decoder, self.runner) = (declaration, decoder, runner)
+  }
+
+  /// Leaves the effects of the accepted events in the open transaction.
+  func decide(in tables: Tables) async throws -> (draft: AppendDraft, events: DecodedEvents) {
+    var (accepted, tried) = ((draft: empty, events: DecodedEvents()), (draft: empty, events: DecodedEvents()))
+    
+    do {
+      try await runner.writer.write(to: tables) { () throws(DatabaseError) in
+        var window = requests.count
+        while case let start = accepted.draft.requestCount, start < requests.count {
+          tried = accepted
+          for index in start..<min(requests.count, start + window) {
+            if let refusal = refusals[index] {
+              tried.draft.refuse(refusal)
+            } else {
+              try await tried.draft.add(requests[index], reading: tables.reader)
+            }
+          }
+          if let refused = try await run(tried.draft, &tried.events, in: tables) {
+            window = refused - start + 1
+          } else {
+            (accepted, window) = (tried, window * 2)
+          }
+        }
+      }
+    } catch {
+      _ = try refuse(after: error, in: tried.draft)
+      throw Repetition()
+    }
+    return accepted
+  }
+
+  /// Decodes and applies the new records of a draft. If a request is refused, none of them has an effect, and its index is returned.
+  private func run(_ draft: AppendDraft, _ events: inout DecodedEvents, in tables: Tables)
+    async throws(DatabaseError) -> Int?
+  {
+    let new = events.events.count..<draft.records.count
+    if new.isEmpty { return nil }
+    if let refused = try decode(new, of: draft, into: &events) { return refused }
+    let events = events
+    func apply() async throws(DatabaseError) {
+      try await runner.run(events, new, in: tables) { draft.origins[$0].event == 0 }
+    }
+    // Most rounds have no refusal, and need not pay for a savepoint.
+    if refusals.isEmpty {
+      try await apply()
+      return nil
+    }
+    var refused: Int?
+    try await runner.writer.attempt(apply) { error throws(DatabaseError) in
+      refused = try refuse(after: error, in: draft)
+    }
+    return refused
+  }
+
+  private func decode(_ new: Range<Int>, of draft: AppendDraft, into events: inout DecodedEvents)
+    throws(DatabaseError) -> Int?
+  {
+    let records = new.map {
+      StoredRecord(offset: first + Int64($0), timestamp: draft.time, record: draft.records[$0])
+    }
+    let end = first + Int64(new.upperBound)
+    do {
+      _ = try decoder.decode(
+        RecordBatch(read: records, before: end), first..<end, of: draft.partition, into: &events)
+    } catch {
+      throw .inconsistent(reason: "new events cannot be encoded: \(error)")
+    }
+    for index in new {
+      guard index < events.events.count else {
+        let isAlone = draft.origins[index].request == draft.origins[0].request
+        return refuse(
+          index, in: draft, isAlone ? .tooLarge : .busy, "the fields of the events need too much memory")
+      }
+      if let cause = events.faults[index]?.cause {
+        return cause.hasPrefix("_header.\(EventInput.callerHeader) ")
+          ? refuse(
+            index, in: draft, .unauthenticated,
+            "the event depends on its caller, so it needs a token with the right append")
+          : refuse(index, in: draft, .rejected, cause)
+      }
+      if events.events[index].isUnknown {
+        let type = events.types[events.events[index].type]
+        return refuse(
+          index, in: draft, .rejected,
+          "no handler takes \(type.isEmpty ? "events without a type" : "the type \(Quoting.quoted(type))")")
+      }
+    }
+    return nil
+  }
+
+  /// Throws the error again unless an event has caused it.
+  private func refuse(after error: DatabaseError, in draft: AppendDraft) throws(DatabaseError) -> Int {
+    switch error {
+    case .rejected, .exceeded(.time), .exceeded(.memory): break
+    default: throw error
+    }
+    guard let index = runner.failedEvent, draft.origins.indices.contains(index) else { throw error }
+    guard error == .rejected(.constraint), let (table, stored) = runner.writer.failedConstraint else {
+      return refuse(index, in: draft, .rejected, "\(error)")
+    }
+    let name = declaration.constraintNames[table]?[stored] ?? stored
+    return refuse(index, in: draft, .rejected, "the event violates the constraint \(name)", constraint: name)
+  }
+
+  private func refuse(
+    _ record: Int, in draft: AppendDraft, _ code: AppendRequest.Refusal.Code, _ message: String,
+    constraint: String? = nil
+  ) -> Int {
+    let (request, event) = draft.origins[record]
+    precondition(refusals[request] == nil, "each repetition has one request less")
+    refusals[request] = .init(code, message, event: event, constraint: constraint)
+    return request
+  }
+}

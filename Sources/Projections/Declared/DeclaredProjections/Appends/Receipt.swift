@@ -1,0 +1,81 @@
+package import Core
+import Crypto
+import Database
+import Log
+import Projections
+import Publishing
+
+/// The proof that a request with an idempotency key was appended. It is a header of the request's last record, so it is exactly as
+/// durable as the events, and all tables that have the events know it.
+package struct Receipt: Equatable, Sendable {
+  static let header = "varve_request"
+  private static let digestLength = 32
+
+  /// A digest of the caller and the idempotency key.
+  let id: String
+  /// A digest of the events.
+  let content: String
+  var versions: [Int64] = []
+
+  /// Nil for a request without an idempotency key.
+  init?(of request: AppendRequest) {
+    guard let key = request.idempotencyKey else { return nil }
+    id = Self.digest([request.caller.map { ByteBuffer($0) }, ByteBuffer(key)])
+    // The idempotency key keeps the digest from confirming a guess at an erased event.
+    var parts: [ByteBuffer?] = [ByteBuffer(key), ByteBuffer(request.topic)]
+    for event in request.events { parts += [event.key, event.type.map { ByteBuffer($0) }, event.value] }
+    content = Self.digest(parts)
+  }
+
+  /// Any writer of an unguarded topic may have set the header.
+  package init?(parsing header: ByteBuffer) {
+    guard header.count <= 32 * AppendRequest.eventsMaximum else { return nil }
+    let words = header.utf8Text.utf8.split(separator: UInt8(ascii: " ")).map { String(Substring($0)) }
+    guard words.count >= 2, words[..<2].allSatisfy({ $0.utf8.count == Self.digestLength }) else { return nil }
+    (id, content, versions) = (words[0], words[1], words[2...].compactMap { Int64($0) })
+  }
+
+  init?(in record: borrowing RecordView) {
+    var headers = record.headers
+    while let header = headers.next() {
+      guard header.key.byteCount == Self.header.utf8.count, header.key.withUnsafeBytes({ $0.elementsEqual(Self.header.utf8) }), let value = header.value else { continue }
+      self.init(parsing: value.withUnsafeBytes { ByteBuffer(copying: $0) })
+      return
+    }
+    return nil
+  }
+
+  package var bytes: ByteBuffer {
+    ByteBuffer(([id, content] + versions.map { String($0) }).joined(separator: " "))
+  }
+
+  private static func digest(_ parts: [ByteBuffer?]) -> String {
+    var bytes = ByteBuffer(capacity: 256)
+    for part in parts {
+      bytes.append(bigEndian: Int32(part?.count ?? -1))
+      if let part { bytes.append(part.readable) }
+    }
+    return String(Substring(SHA256.hash(bytes).description.utf8.prefix(digestLength)))
+  }
+}
+
+extension DecodedEvents {
+  /// Stores the versions of a guarded topic's events and the receipts, and deletes the receipts that have expired.
+  func index(_ range: Range<Int>, at now: Int64, in tables: Tables) async throws(DatabaseError) {
+    if keys.isEmpty && receipts.isEmpty { return }
+    var last: EventPosition?
+    for index in range {
+      if !keys.isEmpty { try keys[index]?.add(events[index].offset, to: tables.writer) }
+      if let (receipt, time) = receipts[index] {
+        // Neither a wrong clock nor a wrong timestamp alone can make receipts expire.
+        let position = EventPosition(
+          partition: partitions[events[index].partition].index, offset: events[index].offset,
+          time: min(time, now))
+        try EngineTables.write(.reply(receipt.bytes, to: ByteBuffer(receipt.id), position), tables.writer)
+        last = position
+      }
+      if tables.writer.isFull { try await tables.flushIfFull() }
+    }
+    if let last { try EngineTables.write(.pruning(last), tables.writer) }
+  }
+}

@@ -1,0 +1,68 @@
+import CBOR
+public import Core
+
+/// Events that a client appends through a declared projection, all or none. Any node takes the request, and the leader decides it.
+public struct AppendRequest: Codable, Sendable {
+  public struct Event: Codable, Sendable {
+    public var key: ByteBuffer
+    /// The number of events that the key must have had before this one.
+    public var version: Int64?
+    /// For a topic that has the types of its events in a header.
+    public var type: String?
+    /// JSON; nil for a tombstone.
+    public var value: ByteBuffer?
+
+    public init(key: ByteBuffer, version: Int64? = nil, type: String? = nil, value: ByteBuffer?) {
+      (self.key, self.version, self.type, self.value) = (key, version, type, value)
+    }
+  }
+
+  public enum Outcome: Codable, Equatable, Sendable {
+    /// Only the events of a guarded topic have versions.
+    case appended(position: String, versions: [Int64], isRepeated: Bool)
+    case refused(Refusal)
+  }
+
+  public struct Refusal: Error, Codable, Equatable, Sendable {
+    public enum Code: String, CaseIterable, Codable, Sendable {
+      case invalid = "invalid_request"
+      case unauthenticated
+      case wrongVersion = "wrong_version"
+      case rejected
+      case keyReused = "idempotency_key_reused"
+      case tooLarge = "too_large"
+      case busy = "too_many_requests"
+      case stopped
+      /// The events may have been appended or not.
+      case unavailable
+    }
+
+    public let code: Code
+    public let message: String
+    /// The index of the event that is at fault.
+    public let event: Int?
+    /// The version that the event's key has.
+    public let version: Int64?
+    public let constraint: String?
+
+    public init(
+      _ code: Code, _ message: String, event: Int? = nil, version: Int64? = nil, constraint: String? = nil
+    ) {
+      (self.code, self.message, self.event, self.version, self.constraint) = (
+        code, message, event, version, constraint
+      )
+    }
+  }
+
+  public static let eventsMaximum = 1000
+
+  public let projection: String
+  public let topic: String
+  public let events: [Event]
+  public var caller: String?
+  public var idempotencyKey: String?
+
+  public init(_ events: [Event], to topic: String, of projection: String) {
+    (self.events, self.topic, self.projection) = (events, topic, projection)
+  }
+}

@@ -1,0 +1,44 @@
+package import Core
+import Crypto
+package import Database
+
+/// The events of one key of a guarded topic, in the table `varve_events`. The version of an event counts them from 1.
+package struct KeyHistory: Hashable, Sendable {
+  private let key: ByteBuffer
+
+  package init(of key: ByteBuffer) {
+    var stored = key
+    // PostgreSQL cannot index a long key. The other keys are shorter than any digest.
+    if key.count >= Digest<SHA256>.byteCount {
+      stored = ByteBuffer()
+      stored.append(SHA256.hash(key))
+    }
+    self.key = stored
+  }
+
+  /// The version of the last event; 0 if the key has none.
+  package func version(in tables: TableReader) async throws(DatabaseError) -> Int64 {
+    try await tables.first(
+      "SELECT version FROM varve_events WHERE event_key = ?1 ORDER BY version DESC LIMIT 1", key
+    ) {
+      row throws(DatabaseError) in try row.take(Int64.self)
+    } ?? 0
+  }
+
+  package func events(after version: Int64, limit: Int, in tables: TableReader) async throws(DatabaseError)
+    -> [(version: Int64, offset: Int64)]
+  {
+    try await tables.rows(
+      "SELECT version, event_offset FROM varve_events WHERE event_key = ?1 AND version > ?2 ORDER BY version LIMIT ?3",
+      key, version, limit
+    ) { row throws(DatabaseError) in (try row.take(Int64.self), try row.take(Int64.self)) }
+  }
+
+  package func add(_ offset: Int64, to tables: TableWriter) throws(DatabaseError) {
+    try tables.write(
+      """
+      INSERT INTO varve_events (event_key, version, event_offset)
+      VALUES (?1, coalesce((SELECT version FROM varve_events WHERE event_key = ?1 ORDER BY version DESC LIMIT 1), 0) + 1, ?2)
+      """, key, offset)
+  }
+}

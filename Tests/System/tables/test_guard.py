@@ -1,0 +1,204 @@
+"""Appends through a projection on one node, with each store."""
+
+import collections
+import concurrent.futures
+import contextlib
+import json
+import sys
+
+import pytest
+
+from ..admin.api import principals, token
+from ..console.browser import chromium
+from ..harness import ROOT, Node, run, wait
+from ..harness.postgres import Postgres
+from .bank import BANK, Bank, event
+from .http_client import ports
+
+TOKENS = principals(
+    admin={"right": "manage"},
+    reader={},
+    stranger={"right": "manage", "topics": ["other"], "projections": {"*": "sql"}},
+    anna={"projections": {"*": "append"}},
+    ben={"projections": {"*": "append"}},
+)
+UNGUARDED = BANK.replace(" guarded", "").replace(":_caller,", "'',").replace("payer = :_caller", "payer = ''")
+GENERATED_CLIENT = """
+import sys
+from client import AuthenticatedClient, models
+from client.api.default import append, history, list_accounts
+
+client = AuthenticatedClient(*sys.argv[1:], httpx_args={"trust_env": False})
+Opened = next(getattr(models, name) for name in dir(models) if name.endswith("Opened"))
+body = [models.NewEvent(key="a", value=Opened.from_dict({"type": "Opened", "cents": 5}))]
+assert append.sync(client=client, body=body, idempotency_key="k").versions == [1]
+assert append.sync(client=client, body=body).error.constraint == "accounts_pkey"
+assert list_accounts.sync(client=client).rows[0].cents == 5
+assert history.sync("a", client=client).events[0].caller == "admin"
+"""
+
+
+@pytest.fixture(scope="module", params=["sqlite", "postgres"])
+def node(request, module_folder):
+    settings = ports() | {
+        "access.tokens": TOKENS,
+        "access.anonymous": "none",
+        "access.anonymous_projections": {"public": "append"},
+        "kafka.anonymous": "manage",
+    }
+    with contextlib.ExitStack() as stack:
+        if request.param == "postgres":
+            settings |= stack.enter_context(Postgres(module_folder / "server", settings={"fsync": "off"})).node_settings()
+        node = stack.enter_context(Node(module_folder / request.param, settings)).start()
+        yield node
+        node.run("replay", "--verify")
+
+
+def test_a_refusal_names_its_reason_and_appends_nothing(node):
+    bank = Bank(node, "refusing")
+    assert bank.append(event("a", "Opened", 100, 0, card="1", alias="x"), event("a", "Sent", 20, 1))["versions"] == [1, 2]
+    for refused, status, members in [
+        (event("a", "Sent", 500), 422, {"event": 1, "constraint": "covered"}),
+        (event("a", "Received", 10**6), 422, {"constraint": "accounts_cents_check"}),
+        (event("a", "Opened", 0), 422, {"constraint": "accounts_pkey"}),
+        (event("b", "Opened", 0, card="1"), 422, {"constraint": "accounts_card_key"}),
+        (event("b", "Opened", 0, alias="x"), 422, {"constraint": "one_alias"}),
+        (event("b", "Opened", None), 422, {"constraint": "accounts_cents_not_null"}),
+        (event("a", "Received", 2**63 - 1), 422, {"code": "rejected"}),
+        (event("a", "Sent", "ten"), 422, {"event": 1}),
+        (event("a", "Stolen", 1), 422, {"event": 1}),
+        ({"key": "a", "value": None}, 422, {"event": 1}),
+        (event("a", "Sent", 1, 2), 409, {"event": 1, "version": 3}),
+        (event("a", "Sent", 1, -1), 400, {}),
+        (event("a", "Sent", 1) | {"verison": 1}, 400, {}),
+        (event("a", "Sent", 1) | {"type": "Received"}, 400, {}),
+        ({"value": {}}, 400, {}),
+    ]:
+        assert members.items() <= bank.append(event("a", "Received", 1), refused, status=status).items()
+    assert bank.balances() == {"a": 80}
+    first = bank.get("events/a", {"_limit": 1})
+    rest = bank.get("events/a", {"_cursor": first["next"]})
+    assert [(one["version"], one["value"]["cents"]) for one in first["events"] + rest["events"]] == [(1, 100), (2, 20)]
+    assert (rest["version"], rest["next"], bank.get("events/b")["version"]) == (2, None, 0)
+
+
+def test_concurrent_requests_are_decided_one_after_another(node):
+    bank = Bank(node, "racing")
+    bank.append(event("a", "Opened", 50), event("b", "Opened", 0))
+
+    def transfer(number):
+        return bank.post(event("b", "Received", 1), event("a", "Sent", 1 if number % 3 else 99), key=str(number))
+
+    with concurrent.futures.ThreadPoolExecutor(32) as pool:
+        outcomes = list(pool.map(transfer, sorted([*range(100)] * 2)))
+    assert collections.Counter((status, body.get("repeated")) for status, body in outcomes) == {
+        (200, False): 50,
+        (200, True): 50,
+        (422, None): 100,
+    }
+    assert {tuple(body["versions"]) for status, body in outcomes if status == 200} == {(n, n) for n in range(2, 52)}
+    assert bank.balances() == {"a": 0, "b": 50}
+
+
+def test_a_retry_appends_nothing_after_a_restart_or_a_rebuild(node):
+    node.run("log", "topic", "create", "loose", "--partitions=3")
+    banks, events = [Bank(node, "strict"), Bank(node, "loose", UNGUARDED)], [event("a", "Opened", 1), event("a", "Received", 1)]
+    firsts = [bank.append(*events, key="k") for bank in banks]
+    for disturb in (
+        lambda: None,
+        lambda: (node.kill(), node.start()),
+        lambda: [bank.node.run("replay", "--projection", bank.name) for bank in banks],
+    ):
+        disturb()
+        assert [bank.append(*events, key="k") for bank in banks] == [first | {"repeated": True} for first in firsts]
+    for bank in banks:
+        assert bank.append(events[1], key="k", status=422)["code"] == "idempotency_key_reused"
+        position = bank.append(events[1], key="k", user="anna")["position"][0]
+        assert bank.balances({"_after": position, "_wait": "30s"}) == {"a": 3}
+    banks[1].append(event("a", "Sent", 1, 3), status=400)
+    banks[1].append(*(event(key, "Opened", 0) for key in "bcdefg"), status=400)
+
+
+def test_rules_see_a_caller_that_cannot_be_forged(node):
+    bank, public = Bank(node, "private"), Bank(node, "public")
+    bank.append(event("a", "Opened", 5), user="anna")
+    assert bank.append(event("a", "Sent", 1), user="ben", status=422)["constraint"] == "own_account"
+    for user, status in [(None, 401), ("reader", 403), ("stranger", 403)]:
+        bank.append(event("a", "Received", 1), user=user, status=status)
+        public.append(event("a", "Received", 1), user=user)
+        public.append(event("a", "Opened", 1), user=user, status=401)
+    assert [bank.get("queries/mine", user=user)["rows"] for user in ("anna", "ben")] == [[{"id": "a"}], []]
+    for path in ("events/a", "tables/accounts"):
+        bank.get(path, user="anna", status=403)
+    assert bank.get("events/a", user="reader")["events"][0]["caller"] == "anna"
+
+
+def test_no_other_writer_gets_past_the_guard(node):
+    bank, detour = Bank(node, "closed"), Bank(node, "detour", UNGUARDED.replace("{name}", "closed"))
+    assert "POST /projections/closed/events" in node.run("log", "append", "closed", "{}", code=77).stderr
+    run(["kcat", "-P", "-b", node.settings["kafka.listen"], "-t", "closed"], input="{}\n", code=1)
+    detour.append(event("a", "Opened", -1), status=400)
+    assert "guards the topic" in detour.declare(BANK.replace("{name}", "closed"), code=65).stderr
+    assert "one partition" in node.run("log", "topic", "alter", "closed", "--partitions=2", code=64).stderr
+    assert bank.append(event("a", "Opened", 0))["position"][0].startswith("closed-0@1.")
+    bank.declare(UNGUARDED)
+    node.run("log", "append", "closed", '{"type": "Sent"}')
+    # @errors passes over that event, which is older than the guard.
+    bank.declare()
+    assert bank.append(event("a", "Received", 1))["versions"] == [2]
+    node.run("projections", "drop", "closed")
+    node.run("log", "append", "closed", "{}")
+
+
+def test_a_revision_changes_no_decision(node):
+    bank = Bank(node, "revised")
+    bank.append(event("a", "Opened", 100))
+    bank.append(event("a", "Sent", 500), status=422)
+    bank.append(event("a", "Sent", 80))
+    bank.declare(minimum=-400)
+    assert bank.balances() == {"a": 20}
+    bank.append(event("a", "Sent", 30))
+    for text, minimum in [(BANK.replace("@on Sent", "@on Paid"), -400), (BANK, 0)]:
+        assert "the guard has accepted" in bank.declare(text, minimum, code=65).stderr
+        bank.append(event("a", "Sent", 1))
+    assert "cannot be skipped" in node.run("projections", "skip", "revised", "--offset=2", "--reason=x", code=65).stderr
+    bank.declare(BANK + "-- @ignore Noted\n", -400)
+    bank.append(event("a", "Noted", 0))
+    assert bank.balances() == {"a": -12}
+
+
+def test_a_generated_client_reads_and_writes(folder):
+    with Node(folder, ports() | {"access.tokens": TOKENS}).start() as node:
+        (folder / "openapi.json").write_text(json.dumps(Bank(node, "bank").get("openapi.json")))
+        (folder / "generator.json").write_text('{"post_hooks": []}')
+        options = ["--path=openapi.json", "--config=generator.json", "--meta=none", "--output-path=client"]
+        run([sys.executable, "-m", "openapi_python_client", "generate", *options], cwd=folder)
+        run(
+            [sys.executable, "-c", GENERATED_CLIENT, f"http://{node.settings['projections.http.listen']}", token("admin")],
+            cwd=folder,
+        )
+
+
+def test_two_browsers_cannot_book_one_seat(folder):
+    from playwright.sync_api import expect
+
+    settings = {
+        "projections.folder": str(ROOT / "docs/examples/projections"),
+        "access.anonymous_projections": {"seats": "append"},
+    }
+    with Node(folder, ports() | settings).start() as node, chromium() as browser:
+        wait("the example", lambda: node.run("query", "seats", "taken"), ignoring=AssertionError)
+        pages = {name: browser.new_page() for name in ("Anna", "Ben")}
+        for name, page in pages.items():
+            page.goto(f"http://{node.settings['projections.http.listen']}/projections/seats/index.html")
+            page.fill("#guest", name)
+        for name, holder, status in [
+            ("Anna", "Anna", ""),
+            ("Ben", "Anna", "Someone else has that seat."),
+            ("Anna", "1", ""),
+            ("Ben", "Ben", ""),
+        ]:
+            pages[name].locator("button").first.click()
+            expect(pages[name].get_by_role("status")).to_have_text(status)
+            for page in pages.values():
+                expect(page.locator("button").first).to_have_text(holder)
