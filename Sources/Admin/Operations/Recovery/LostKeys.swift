@@ -50,7 +50,11 @@ package struct LostKeys: Sendable {
   package func restore() throws {
     for (name, content) in contents {
       try files.createDirectories((data / name).parent)
-      if try files.exists(data / name) { try files.rename(data / name, to: data / "\(name).former") }
+      // The file keeps its name until it is replaced, since a crash must not hide the keys that only this file has.
+      if case let former = data / "\(name).former", try files.exists(data / name) {
+        if try files.exists(former) { try files.remove(former) }
+        try files.link(data / name, to: former)
+      }
       try files.replace(atomically: data / name, with: content)
     }
   }
