@@ -1,5 +1,5 @@
 """Measures a declared projection on SQLite: its build beside C and Python, the delay of a row, reads by key beside a static
-response and Datasette, and the memory of streams. Run it with `make bench-tables`."""
+response and Datasette, and the memory and speed of streams. Run it with `make bench-tables`."""
 
 import argparse
 import contextlib
@@ -16,13 +16,14 @@ import sys
 import tempfile
 import time
 
+import tables_guard
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from System.harness import PATIENCE, Node, Process, free_port, get, run
 from System.harness.postgres import Postgres
 
 HERE = pathlib.Path(__file__).absolute().parent
-PARTS = ["build", "replays", "delay", "reads", "streams"]
+PARTS = ["build", "replays", "delay", "reads", "streams", "live", "guard"]
 HOUR = 3600
 EVENTS_PER_TRANSACTION = 16_000
 SETTINGS = "pragma journal_mode = wal; pragma synchronous = normal; pragma cache_size = -32768; pragma wal_autocheckpoint = 4000;"
@@ -56,6 +57,14 @@ def rows(path):
         yield from tables.execute("select * from orders order by id")
 
 
+def read_until(stream, text):
+    received = b""
+    while text not in received:
+        part = stream.recv(4096)
+        assert part, received
+        received += part
+
+
 class Benchmark:
     def __init__(self, node, options):
         self.node, self.options, self.port = node, options, free_port()
@@ -65,6 +74,7 @@ class Benchmark:
         node.settings = {
             "kafka.listen": self.kafka["bootstrap.servers"],
             "access.anonymous_projections": {"*": "tables"},
+            "access.anonymous": "manage",
             "projections.http.listen": f"127.0.0.1:{self.port}",
         }
         for limit in ("connections_maximum", "connections_per_address_maximum"):
@@ -202,16 +212,43 @@ class Benchmark:
             server.kill()
         report("  Datasette", f"{peer:,.0f}/s", f"Varve: {rate / peer:.1f}x")
 
+    def live(self):
+        def connect(parameters):
+            stream = socket.create_connection(("127.0.0.1", self.port), PATIENCE)
+            stream.sendall(f"GET /projections/followed/changes?{parameters} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+            read_until(stream, b'"position"')
+            return stream
+
+        self.node.run("log", "topic", "create", "followed")
+        self.produce("followed", range(self.keys))
+        self.declare("followed", "-- @query one (id text)\nselect id, version from orders where id = :id;\n-- @changes orders")
+        before = self.node.cpu_nanoseconds("")
+        for number in range(500):
+            connect(f"table=orders&id=o-{number * self.keys // 500:08}").close()
+        cost = (self.node.cpu_nanoseconds("") - before) / 500e6
+        report(f"CPU to subscribe to one row of {self.keys:,}", f"{cost:.2f} ms", "goal: 5 ms")
+
+        producer, versions = Producer(self.kafka | {"linger.ms": 0}), itertools.count(self.keys, self.keys)
+        for kind, name in [("table", "orders"), ("query", "one")]:
+            with contextlib.ExitStack() as stack:
+                streams = [stack.enter_context(connect(f"{kind}={name}&id=o-00000000")) for _ in range(self.options.streams // 2)]
+                delays = []
+                for version in itertools.islice(versions, 9):
+                    began = time.monotonic()
+                    producer.produce("followed", event(version, self.keys), partition=0)
+                    for stream in streams:
+                        read_until(stream, b'"version":%d' % version)
+                    delays.append((time.monotonic() - began) * 1000)
+                report(f"a change to {len(streams):,} streams of a {kind}", f"{statistics.median(delays):.0f} ms", "goal: 250 ms")
+        assert producer.flush(PATIENCE) == 0
+
+    def guard(self):
+        self.restart()
+        tables_guard.measure(self.node, self.port, self.options, report)
+
     def streams(self):
         def resident_kib():
             return int(re.search(r"VmRSS:\s+(\d+)", pathlib.Path(f"/proc/{self.node.process.pid}/status").read_text())[1])
-
-        def read_until(stream, text):
-            received = b""
-            while text not in received:
-                part = stream.recv(4096)
-                assert part, received
-                received += part
 
         def connect():
             stream = stack.enter_context(socket.create_connection(("127.0.0.1", self.port), PATIENCE))

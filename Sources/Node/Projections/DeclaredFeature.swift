@@ -72,6 +72,10 @@ package struct DeclaredFeature: NodeFeature {
     guard scope.isServing else { return running }
 
     scope.spawn(on: loop) { await catalogue.run() }
+    // The age of a lag counts from the first look at it, which must not be that of a reader.
+    scope.every(.seconds(1), "declared-lag") {
+      for projection in catalogue.projections { _ = projection.condition(following: nil) }
+    }
     let folder = try await scope.need(SettingsFeature.self).folder
     // Topics that a file creates must not precede those of the configuration, which the leader's earlier steps create.
     try await scope.whenLeading {

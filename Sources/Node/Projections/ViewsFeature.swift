@@ -31,7 +31,8 @@ struct ViewsFeature: NodeFeature {
   func start(_ scope: FeatureScope) async throws {
     let log = try await scope.need(LogFeature.self)
     let (engine, logger) = (try await scope.need(ProjectionsFeature.self).engine, scope.logger)
-    let catalogue = CompiledRegistry(engine, changes: changes, on: scope.loops.next()) {
+    let publishers = changes.map { ViewPublisher($0, in: engine, log: log, time: scope.time, logger: logger) }
+    let catalogue = CompiledRegistry(engine, changes: publishers, on: scope.loops.next()) {
       try Features.projections
     }
     scope.onStop { _ in
@@ -48,7 +49,6 @@ struct ViewsFeature: NodeFeature {
     scope.every(.seconds(1), "views") { try await catalogue.refresh() }
     if changes.isEmpty { return }
 
-    let publishers = changes.map { ViewPublisher($0, in: engine, log: log, time: scope.time, logger: logger) }
     try await scope.whenLeading {
       let loop = try EventLoop.start(name: "view-changes", pool: scope.loops.pool, time: scope.time)
       scope.onStop { _ in await loop.shutdown() }

@@ -106,6 +106,19 @@ import Testing
       #expect(try await shop.publish().count == 299)
       let last = try #require(try await topic.lastRecord().flatMap { PublishedChange($0) })
       #expect(last.key == ByteBuffer(#"{"id":300}"#) && last.at == "orders-0@2" && last.generation == 3)
+      #expect(last.commit?.map(\.description) == ["orders-0@2"])
+    }
+  }
+
+  @Test func anInterruptedCommitIsEndedEvenWithoutDifferences() async throws {
+    try await withShop { shop in
+      try await shop.run("INSERT INTO orders VALUES (1, 'a', NULL)")
+      let topic = try await shop.topic()
+      try await topic.append([
+        topic.record(RowChange(table: "orders", row: [.integer(1), .text("a"), .null]), Self.origin)
+      ])
+      #expect(try await shop.publish().count == 1)
+      #expect(try await shop.publish().isEmpty)
     }
   }
 

@@ -19,6 +19,7 @@ from ..harness.certificates import self_sign
 from ..harness.clock import WrongClock
 from ..harness.nginx import start_nginx
 from ..kafka import test_authentication as kafka
+from ..tables.http_client import Follower, Items, ports
 from .client import Client, url
 from .test_access import api_status, change, copy_of, sign_in
 
@@ -217,3 +218,13 @@ def test_a_stream_ends_when_its_proof_expires(node, provider, folder, proof):
         clock.set(13 * 3600)
         assert b"revoked" in response.read()
     assert send(node.admin_port, "GET", f"{PREFIX}/topics", headers=headers).status == 401
+
+
+def test_a_live_query_ends_when_its_token_expires(node, provider, folder):
+    clock = WrongClock(folder)
+    node.settings |= ports()
+    items = Items(node.start(env=clock.environment), "visits")
+    follower = Follower(items, {"query": "mine", "_token": provider.token("anna")}, user=None)
+    follower.connect()
+    clock.set(13 * 3600)
+    follower.until("end")

@@ -11,7 +11,8 @@ REQUESTS = {
     "GET of a query": {"path": ["swept", "queries", "on_shelf"], "query": {"shelf": "a"}, "headers": {"Accept": "text/csv;q=1"}},
     "GET of a moment": {"path": ["swept", "tables", "amounts"], "query": {"_as_of": "1000"}},
     "GET of the description": {"path": ["swept", "openapi.json"]},
-    "HEAD of changes": {"path": ["swept", "changes"], "query": {"table": "items", "shelf": "a", "_from": "0-1-x"}},
+    "HEAD of changes": {"path": ["swept", "changes"], "query": {"table": "items", "shelf": "a", "_from": "0-x"}},
+    "HEAD of a live query": {"path": ["swept", "changes"], "query": {"query": "on_shelf", "shelf": "a"}},
     "POST": {
         "path": ["swept", "sql"],
         "headers": {"Content-Type": "application/json"},

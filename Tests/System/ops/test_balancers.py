@@ -91,7 +91,7 @@ def test_every_gateway_works_over_tls_and_nothing_is_held_back(folder, kind, iss
     items = Items(node, "stock", put("a"))
     follower = Follower(items)
     follower.response = ask("tables", "GET", "/projections/stock/changes?table=items", ADMIN)
-    assert follower.until("current") == ["put a"]
+    assert follower.until("current") == ["reset", "put a"]
     assert json.loads(ask("console", "GET", "/varve/api/v1/topics/stock/records?follow=true", ADMIN).readline())["offset"] == 0
     items.produce(put("b"))
     follower.until("put b")

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import time
 import urllib.parse
 
 from ..admin.api import token
@@ -108,25 +109,34 @@ class Items:
 
 
 class Follower:
-    """A copy of a table that is kept from server-sent events alone."""
+    """A copy of a table, or the result of a query, that is kept from server-sent events alone."""
 
     def __init__(self, items, parameters=None, **options):
-        self.items, self.parameters, self.options = items, {"table": "items"} | (parameters or {}), options
+        self.items, self.parameters, self.options = items, parameters or {}, options
+        if "query" not in self.parameters:
+            self.parameters = {"table": "items"} | self.parameters
         self.rows, self.id, self.response = {}, "", None
+        self.state, self.result = "running", None
 
     def connect(self, node=None):
-        """Returns the events up to `current`."""
+        """Returns the events up to `current`, or up to the first result."""
         if self.response:
             self.response.close()
         path, headers = f"/{self.items.name}/changes", {"Last-Event-ID": self.id}
         self.response = send(node or self.items.node, path, self.parameters, headers=headers, **self.options)
         assert self.response.status == 200, self.response.read()
-        return self.until("current")
+        self.state = "running"
+        return self.until("rows" if "query" in self.parameters else "current")
 
     def until(self, last):
-        """Returns the events before `last`, as `put ID`, `delete ID` or their type. The end of the stream is the event `end`."""
-        events, kind = [], None
+        """Returns the events before `last`, as `put ID`, `delete ID` or their type. The end of the stream is the event `end`.
+
+        The events `commit` and `state` are left out, because they depend on timing.
+        """
+        events, kind, deadline = [], None, time.monotonic() + PATIENCE
         for line in self.response:
+            # Heartbeats keep the connection from timing out.
+            assert time.monotonic() < deadline, f"no {last} after {events[-5:]} in the state {self.state}"
             name, _, value = line.decode().rstrip("\n").partition(": ")
             if name == "id":
                 self.id = value
@@ -136,12 +146,20 @@ class Follower:
                 event = self.apply(kind, json.loads(value))
                 if event == last:
                     return events
-                events.append(event)
+                if kind not in ("commit", "state"):
+                    events.append(event)
         assert last == "end", f"the stream ended after {events[-5:]}"
         return events
 
     def apply(self, kind, data):
-        if kind == "reset":
+        if kind == "state":
+            self.state = data["state"]
+            return self.state
+        if kind == "failure":
+            return data["error"]["code"]
+        if kind in ("rows", "commit", "current"):
+            self.result = data
+        elif kind == "reset":
             self.rows.clear()
         elif kind == "put":
             self.rows[data["key"]["id"]] = data["row"]

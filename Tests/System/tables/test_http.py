@@ -237,7 +237,7 @@ def test_rights(node, stock):
     assert stock.get("queries/mine", user="b")["rows"] == [{"id": row["id"]} for row in stock.rows if row["shelf"] == "b"]
     stock.get("queries/mine", {"_caller": "a"}, user="b", status=400)
     assert fetch(node, "", user="items") == {
-        "projections": [{"name": "stock", "position": stock.get("tables/items")["position"]}]
+        "projections": [{"name": "stock", "position": stock.get("tables/items")["position"], "state": "running"}]
     }
     assert [table["name"] for table in fetch(node, "/stock", user="items")["tables"]] == ["items"]
     assert stock.kcat(*sign_in("items")) == stock.table()
@@ -261,7 +261,7 @@ def test_granting_and_revoking(node, stock):
     remotely(secret, "log", "tail", "stock", code=77)
 
     follower = Follower(stock, {"_token": secret}, user=None)
-    assert len(follower.connect()) == len(stock.rows)
+    assert len(follower.connect()) == 1 + len(stock.rows)
     node.run("access", "revoke", "shop")
     assert follower.until("end") == []
     fetch(node, "/stock/changes", follower.parameters, user=None, status=401, headers={"X-Request-Id": "revoked-token"})
@@ -306,16 +306,16 @@ def test_the_command(node, stock):
 def test_streams_filter_resume_and_reset(node):
     items = Items(node, "followed", put("a"), put("b", "other"))
     everything, shelf, late = Follower(items), Follower(items, {"shelf": "a"}), Follower(items, {"_from": "now", "id": "c"})
-    assert [follower.connect() for follower in (everything, shelf, late)] == [["put a", "put b"], ["put a"], []]
+    assert [follower.connect() for follower in (everything, shelf, late)] == [["reset", "put a", "put b"], ["reset", "put a"], []]
     items.produce(removed("b"), removed("a"), put("c"))
     assert (shelf.until("put c"), late.until("put c")) == (["delete a"], [])
     everything.until("delete b")
-    assert everything.connect() == ["delete a", "put c"] and everything.connect() == []
+    assert everything.connect() == ["delete b", "delete a", "put c"] and everything.connect() == []
 
-    offset, time, topic = everything.id.split("-")
-    for outdated in [f"1-{int(time) - 2 * 86_400}-{topic}", f"{offset}-{time}-another", f"999-{time}-{topic}"]:
+    offset, timeline = everything.id.split("-")
+    for outdated in [f"{offset}-another", f"999-{timeline}"]:
         everything.id = outdated
-        assert everything.connect()[:2] == ["reset", "put a"] and everything.rows == items.table()
+        assert everything.connect() == ["reset", "put c"] and everything.rows == items.table()
     assert "id, shelf" in fetch(node, "/followed/changes", {"table": "items", "note": "x"}, status=400)["error"]["hint"]
     assert "@changes" in fetch(node, "/followed/changes", {"table": "pairs"}, status=404)["error"]["hint"]
 
@@ -344,3 +344,6 @@ def test_clients_that_do_not_read_delay_nobody_and_lose_nothing(node):
     table = items.table()
     assert {row["id"]: row for row in map(json.loads, exports[0])} == table
     assert stalled.until("put last") == [f"put i{number}" for number in range(80)] and stalled.rows == table
+    assert stalled.until("commit") == []
+    late = Follower(items)
+    assert len(late.connect()) == 82 and late.rows == table

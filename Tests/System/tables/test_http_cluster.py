@@ -68,14 +68,14 @@ def test_copies_equal_the_table(folder, store):
                 copy = browser.wait_until(name, lambda name=name: re.search(f"<{name} {changes} (.*)>", browser.output()))
                 assert json.loads(copy[1]) == table
 
-        assert follower.connect() == ["put a", "put b", "put c"]
+        assert follower.connect() == ["reset", "put a", "put b", "put c"]
         check(3)
         items.produce(put("d"))
         assert without_timelines(fetch(other, "/stock/tables/items/d")["position"]) == [items.position]
 
         items.declare(":amount * 10")
         items.produce(removed("b"))
-        assert follower.until("delete b") == ["put d", "generation", "put a"]
+        assert follower.until("delete b") == ["put d", "put a"] and follower.until("commit") == []
         check(6)
 
         first.kill()

@@ -1,5 +1,6 @@
 import AdminGateway
 import CommandLine
+import DeclaredProjections
 import Disk
 import FileService
 import Lifecycle
@@ -8,6 +9,7 @@ package import Node
 import NodeTables
 import Observability
 import Projections
+import Publishing
 package import Runtime
 
 /// The state of a running node at a glance.
@@ -97,6 +99,16 @@ package struct NodeOverview: Codable, Sendable {
     attention = findings(
       unreachable: features.unreachableNodes, shortages: try node.monitor().shortages(data: forecast),
       certificates: context.provided(ListenerTLS.self).flatMap(\.report), at: context.time.wall)
+    for projection in features.started(DeclaredFeature.self)?.catalogue.projections ?? [] {
+      let condition = projection.condition(following: nil)
+      guard condition != .running, projection.statuses.contains(where: { !$0.isBuild }) else { continue }
+      let finding = Finding(
+        severity: condition == .stopped ? .error : .warning, subject: "projection \(projection.name)",
+        text:
+          "it \(condition == .stopped ? "has stopped" : "is behind the log"), so its readers get outdated rows",
+        remedy: "`varve projections list` shows its lag and any error")
+      attention.insert(finding, at: condition == .stopped ? 0 : attention.count)
+    }
     if context.provided(SecretReloader.self).first?.hasFailed == true {
       attention.append(
         Finding(

@@ -30,6 +30,8 @@ package enum QueryOperations {
     /// The `_cursor` of the next page.
     package var next: String?
     package var position: [String] = []
+    /// `running`, `behind` or `stopped`.
+    package var state: String?
   }
 
   package static let query = NodeOperation(
@@ -71,7 +73,10 @@ package enum QueryOperations {
     async throws -> Response
   {
     guard let projection = request.projection else {
-      return Response(rows: service.projections(for: client).map { ["projection": .string($0.name.text)] })
+      return Response(
+        rows: service.projections(for: client).map {
+          ["projection": .string($0.name.text), "state": .string($0.condition(following: nil).rawValue)]
+        })
     }
     var parameters = try request.parameters.map { text -> RowsRequest.Parameter in
       guard let equals = text.unicodeScalars.firstIndex(of: "=") else {
@@ -95,7 +100,7 @@ package enum QueryOperations {
     let page = try await service.page(RowsRequest(source, parameters), of: projection, for: client)
     return Response(
       rows: page["rows"]?.array ?? [], next: page["next"]?.string,
-      position: page["position"]?.array?.compactMap(\.string) ?? [])
+      position: page["position"]?.array?.compactMap(\.string) ?? [], state: page["state"]?.string)
   }
 
   /// A row for each table and query in the description of a projection.

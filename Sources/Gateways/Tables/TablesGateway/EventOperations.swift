@@ -41,7 +41,7 @@ extension PublishedSchema {
     ])
     let page = OpenAPISchema.object([
       .required("version", .integer()), .required("events", .array(of: .named("StoredEvent", event))),
-      .required("next", .string().nullable), .required("position", .array(of: .string())),
+      .required("next", .string().nullable), .required("state", .condition), .required("position", .array(of: .string())),
     ])
     return Operation("history", summary: "List the events of one key.")
       .path("key", "The key of the events.", .string())

@@ -85,7 +85,7 @@ struct EventRoutes: Sendable {
     }
     try client.requireEvents(of: tables.topics)
     try await service.requireKnown(request.after, in: tables)
-    _ = try await tables.version(atLeast: request.after, timeout: request.wait)
+    _ = try await service.version(of: tables, for: request)
     let turn = try await service.turns.enter(name, account: client.account, isExport: false)
     let memory = MemoryBudget.Reservation(service.memory, user: client.account)
     defer { memory.resize(to: 0) }
@@ -130,7 +130,7 @@ struct EventRoutes: Sendable {
     let page: JSONValue = [
       "version": .integer(found.version), "events": .array(events),
       "next": last < found.version ? .string(String(last)) : .null,
-      "position": JSONValue(service.positions(of: found.tables)),
+      "position": JSONValue(service.positions(of: found.tables)), "state": .string(tables.condition(following: found.tables).rawValue),
     ]
     return ByteBuffer(page.text() + "\n")
   }

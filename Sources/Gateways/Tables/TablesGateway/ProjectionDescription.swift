@@ -86,17 +86,25 @@ extension VisibleProjection {
       add(.post, "sql", Operation("sql", summary: "Run one select.").accepts(.json(body)).paged(.object([])))
     }
     let followed = tables.map(\.name).filter { schema.changes[$0] != nil }
-    if !followed.isEmpty {
+    if !followed.isEmpty || !queries.isEmpty {
+      var operation = Operation("changes", summary: "Follow a table or a query.")
+      for (name, members) in [("table", followed), ("query", queries.map(\.name))] where !members.isEmpty {
+        operation = operation.parameter(name, in: .query, .oneOf(members), "The \(name) to follow.")
+      }
       add(
         .get, "changes",
-        Operation("changes", summary: "Follow the changes of a table.")
-          .parameter("table", in: .query, .oneOf(followed), isRequired: true)
+        operation
           .parameter(
-            "filters", in: .query, .dictionary(of: .string()), "Values of the key and of the `by` columns."
+            "filters", in: .query, .dictionary(of: .string()),
+            "Values of the key and of the `by` columns, or the arguments of the query."
           )
           .parameter("_from", in: .query, .string(), "`start`, `now`, or the ID of an event.")
           .parameter("Last-Event-ID", in: .header, .string())
-          .responds(200, "Server-sent events.", OperationContent(ChangeStream.mediaType)))
+          .parameter("_token", in: .query, .string(), "The token, for clients that cannot set header fields.")
+          .responds(
+            200,
+            "Server-sent events: `reset`, `put`, `delete`, `commit` and `current` for a table, `rows` for a query, and `state` and `failure` for both.",
+            OperationContent(StreamSession.mediaType)))
     }
     return OpenAPIDocument(routes, OpenAPIInformation(title: "The tables of \(name)", version: "1")).json
   }
@@ -135,8 +143,10 @@ extension Operation {
       .parameter("_as_of", in: .query, .string(), "A past time, or positions.")
       .parameter("_wait", in: .query, .string(), "The time to wait for `_after` or `_as_of`, such as `5s`.")
       .responds(
-        200, "The result.", fields: [.required("Varve-Position", .string())],
-        .json(.object(members + [.required("position", .array(of: .string()))])),
+        200, "The result.",
+        fields: [.required("Varve-Position", .string()), .required("Varve-State", .condition)],
+        .json(
+          .object(members + [.required("position", .array(of: .string())), .required("state", .condition)])),
         OperationContent(RowFormat.ndjson.mediaType), OperationContent(RowFormat.csv.mediaType)
       )
       .responds(202, "The tables of `_as_of` are being built.", .json(.failure))
@@ -145,6 +155,9 @@ extension Operation {
 }
 
 extension OpenAPISchema {
+  static let condition = named(
+    "ProjectionState", .oneOf(TablesCondition.allCases.map(\.rawValue)))
+
   static let failure = named(
     "Failure",
     .object([

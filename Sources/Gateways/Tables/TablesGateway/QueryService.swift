@@ -31,10 +31,13 @@ public final class QueryService: Sendable {
   struct Rows: Sendable {
     let version: TablesVersion
     let positions: [String]
+    let condition: TablesCondition
     let count: Int
     let file: ExportFile?
     let bytes: ByteBuffer
     let memory: MemoryBudget.Reservation?
+    /// The index in `bytes` at which the rows end, if they are all rows of a query.
+    var endOfAllRows: Int?
   }
 
   private struct Plan: Sendable {
@@ -140,7 +143,7 @@ public final class QueryService: Sendable {
     -> JSONValue
   {
     if request.isExport { throw TablesError.invalid("_format applies only to the HTTP port of the tables") }
-    guard let page = try await rows(request, of: name, for: client, unless: { _ in false })?.bytes else {
+    guard let page = try await rows(request, of: name, for: client, unless: { _, _ in false })?.bytes else {
       preconditionFailure("a request without a condition has a result")
     }
     return try JSONValue(parsing: page.readable)
@@ -148,7 +151,8 @@ public final class QueryService: Sendable {
 
   /// Returns nil without running a query if the client has the result for the version of the tables.
   func rows(
-    _ request: RowsRequest, of name: String, for client: TablesClient, unless isKnown: (TablesVersion) -> Bool
+    _ request: RowsRequest, of name: String, for client: TablesClient,
+    unless isKnown: (TablesVersion, TablesCondition) -> Bool
   )
     async throws -> Rows?
   {
@@ -161,7 +165,7 @@ public final class QueryService: Sendable {
       return try await differences(request, since: since, of: tables, for: client)
     }
     for _ in 0..<Self.attemptsMaximum {
-      let current = try await tables.version(atLeast: request.after, timeout: request.wait)
+      let current = try await self.version(of: tables, for: request)
       var moment: Moments.Tables?
       if let end = request.moment {
         moment = try await moments.tables(of: tables, current, asOf: end, for: client, wait: request.wait)
@@ -173,7 +177,8 @@ public final class QueryService: Sendable {
       let version = moment?.version ?? current
       let plan = try await plan(
         request, VisibleProjection(tables, schema: moment?.schema, to: client), build: version.build)
-      if isKnown(version) { return nil }
+      let condition = tables.condition(following: nil)
+      if isKnown(version, condition) { return nil }
       let turn =
         plan.isBrief ? [] : try await turns.enter(name, account: client.account, isExport: request.isExport)
       defer { turns.leave(turn) }
@@ -181,7 +186,7 @@ public final class QueryService: Sendable {
         reader, found in
         // The plan and the rights were checked for one schema.
         found.build == version.build
-          ? try await self.run(plan, request, on: reader, at: found, account: client.account) : nil
+          ? try await self.run(plan, request, on: reader, at: found, condition, account: client.account) : nil
       }
       if case .failure(DatabaseError.exceeded(.time(let limit))) = outcome {
         let scans = try await read(tables, moment, isBrief: false) { reader, _ in
@@ -205,11 +210,18 @@ public final class QueryService: Sendable {
     }
   }
 
+  func version(of tables: any PublishedTables, for request: RowsRequest) async throws -> TablesVersion {
+    do { return try await tables.version(atLeast: request.after, timeout: request.wait) } catch {
+      if tables.condition(following: nil) == .stopped { throw TablesError.stopped(tables.name.text) }
+      throw error
+    }
+  }
+
   /// Compares a table with its state at a past moment, until a page is full or the time for one has passed.
   private func differences(
     _ request: RowsRequest, since: ReplayEnd, of tables: any PublishedTables, for client: TablesClient
   ) async throws -> Rows {
-    let current = try await tables.version(atLeast: request.after, timeout: request.wait)
+    let current = try await self.version(of: tables, for: request)
     let earlier = try await moments.tables(of: tables, current, asOf: since, for: client, wait: request.wait)
     var later: Moments.Tables?
     if let end = request.moment {
@@ -258,10 +270,12 @@ public final class QueryService: Sendable {
       if merged.next != nil && !merged.isFull && time.monotonic < deadline { continue }
       let version = later?.version ?? current
       let positions = self.positions(of: version)
-      let encoder = merged.finished(at: positions)
+      let condition = tables.condition(following: nil)
+      let encoder = merged.finished(at: positions, condition)
       guard held.tryResize(to: encoder.output.count) else { throw TablesError.outOfMemory }
       return Rows(
-        version: version, positions: positions, count: encoder.count, file: nil, bytes: encoder.output,
+        version: version, positions: positions, condition: condition, count: encoder.count, file: nil,
+        bytes: encoder.output,
         memory: held)
     }
   }
@@ -295,7 +309,8 @@ public final class QueryService: Sendable {
   }
 
   private func run(
-    _ plan: Plan, _ request: RowsRequest, on reader: TableReader, at version: TablesVersion, account: String?
+    _ plan: Plan, _ request: RowsRequest, on reader: TableReader, at version: TablesVersion,
+    _ condition: TablesCondition, account: String?
   )
     async throws -> Rows
   {
@@ -306,10 +321,7 @@ public final class QueryService: Sendable {
       do {
         let wantsMore = try encoder.append(rows)
         if request.isExport && encoder.output.count >= ExportFile.blockBytes {
-          if file == nil {
-            file = try await ExportFile(
-              in: directory, space: MemoryBudget.Reservation(exportSpace, user: account), pool: pool)
-          }
+          if file == nil { file = try await newFile(for: account) }
           try await file?.append(encoder.output)
           encoder.output.clear()
         }
@@ -327,10 +339,33 @@ public final class QueryService: Sendable {
     }
     if let failure { throw failure }
     let positions = self.positions(of: version)
-    encoder.finish(at: positions)
+    let end = encoder.next == nil ? encoder.output.count : nil
+    encoder.finish(at: positions, condition)
     return Rows(
-      version: version, positions: positions, count: encoder.count, file: file, bytes: encoder.output,
-      memory: held)
+      version: version, positions: positions, condition: condition, count: encoder.count, file: file,
+      bytes: encoder.output,
+      memory: held, endOfAllRows: end)
+  }
+
+  func newFile(for account: String?) async throws -> ExportFile {
+    try await ExportFile(
+      in: directory, space: MemoryBudget.Reservation(exportSpace, user: account), pool: pool)
+  }
+
+  /// Runs `body` on a snapshot, with the statement of a request and its values. Returns nil if the schema has changed meanwhile.
+  func withStatement<Output: Sendable>(
+    _ request: RowsRequest, from relation: Relation, of tables: any PublishedTables, for client: TablesClient,
+    _ body:
+      @escaping @Sendable (TableReader, TablesVersion, CheckedStatement, [SQLValue]) async throws -> Output?
+  ) async throws -> Output? {
+    let build = try await tables.version(atLeast: [], timeout: request.wait).build
+    guard try VisibleProjection(tables, to: client).relation(relation.name) == relation else { return nil }
+    let plan = try await plan(request, from: relation, in: tables.name.text, build: build)
+    let turn = try await turns.enter(tables.name.text, account: client.account, isExport: request.isPlain)
+    defer { turns.leave(turn) }
+    return try await read(tables, nil, isBrief: false) { reader, found in
+      found.build == build ? try await body(reader, found, plan.statement, plan.values) : nil
+    }.get()
   }
 
   // MARK: Plans

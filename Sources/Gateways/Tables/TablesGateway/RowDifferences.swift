@@ -1,6 +1,7 @@
 import Core
 import Database
 import HTTP
+import Publishing
 
 /// One page of the differences between two states of a table, found by merging their rows in the order of the key.
 struct RowDifferences {
@@ -69,10 +70,10 @@ struct RowDifferences {
     next = nil
   }
 
-  func finished(at positions: [String]) -> RowEncoder {
+  func finished(at positions: [String], _ condition: TablesCondition) -> RowEncoder {
     var encoder = encoder
     encoder.next = next
-    encoder.finish(at: positions)
+    encoder.finish(at: positions, condition)
     return encoder
   }
 

@@ -81,7 +81,7 @@ struct RowEncoder {
   }
 
   /// Cursors and positions have no characters that JSON escapes.
-  mutating func finish(at positions: [String]) {
+  mutating func finish(at positions: [String], _ condition: TablesCondition) {
     guard request.format == .json else { return }
     if !request.isLookup { output.append(#"],"next":"# + (next.map { "\"\($0)\"" } ?? "null")) }
     output.append(#","position":["#)
@@ -90,7 +90,9 @@ struct RowEncoder {
       output.append(position)
       output.append("\"")
     }
-    output.append("]}\n")
+    output.append(#"],"state":""#)
+    output.append(condition.rawValue)
+    output.append("\"}\n")
   }
 
   private mutating func appendObject(_ row: [SQLValue]) {
@@ -180,6 +182,15 @@ struct ExportFile: Sendable {
       preconditionFailure("a local file has a descriptor")
     }
     return FileRange(descriptor: descriptor, offset: 0, count: byteCount)
+  }
+
+  func block(at start: Int, bytesMaximum: Int) async throws -> ByteBuffer {
+    let count = min(bytesMaximum, byteCount - start)
+    return try await file.perform(.read) { file throws(FileError) in
+      var block = ByteBuffer(capacity: count)
+      try file.read(exactly: count, into: &block, at: start)
+      return block
+    }
   }
 
   mutating func append(_ block: ByteBuffer) async throws {

@@ -69,6 +69,12 @@ public struct TablesError: Error, Sendable {
     TablesError(503, "unavailable", "the schema of \(projection) is changing", hint: "try again")
   }
 
+  static func stopped(_ projection: String) -> TablesError {
+    TablesError(
+      503, "stopped", "the projection \(projection) has stopped, and its tables lack newer events",
+      hint: "`varve projections list` shows the cause to an operator")
+  }
+
   static let outOfMemory = busy("unfinished responses have used up the client's share of memory")
 
   static func tooSlow(_ limit: Duration, scanning tables: [String]) -> TablesError {

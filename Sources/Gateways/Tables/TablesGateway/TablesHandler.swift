@@ -20,7 +20,7 @@ public final class TablesHandler: HTTPHandler {
   private static let partBytes = 1 << 20
 
   private let service: QueryService
-  private let changes: ChangeSource
+  private let changes: StreamSource
   private let events: EventRoutes
   private let pages: FilePath?
   private let origins: [String]
@@ -43,7 +43,7 @@ public final class TablesHandler: HTTPHandler {
     confirm: @escaping @Sendable () async throws -> Void
   ) {
     (self.service, self.origins, self.authenticate, self.logger) = (service, origins, authenticate, logger)
-    changes = ChangeSource(log, service, confirm: confirm)
+    changes = StreamSource(log, service, metrics: metrics, confirm: confirm)
     (events, self.pages) = (EventRoutes(service: service, log: log, submit: append), pages)
     routes = Dictionary(
       uniqueKeysWithValues: TablesPath.Route.allCases.map {
@@ -119,7 +119,7 @@ public final class TablesHandler: HTTPHandler {
       let allowed = origins.first(where: { $0 == origin || $0 == "*" })
     else { return }
     exchange.fields.append("Access-Control-Allow-Origin", allowed)
-    exchange.fields.append("Access-Control-Expose-Headers", "ETag, Retry-After, Varve-Position")
+    exchange.fields.append("Access-Control-Expose-Headers", "ETag, Retry-After, Varve-Position, Varve-State")
     guard exchange.request.method == .options else { return }
     exchange.fields.append(
       "Access-Control-Allow-Headers",
@@ -138,11 +138,11 @@ public final class TablesHandler: HTTPHandler {
     if !exchange.isDraining { log(failure, path: exchange.request.path, on: exchange.loop) }
     if exchange.status != nil {
       throw .internalFailure(error)
-    } else if failure.isTemporary && exchange.request.fields["accept"] == ChangeStream.mediaType {
+    } else if failure.isTemporary && exchange.request.fields["accept"] == StreamSession.mediaType {
       // An EventSource connects again when a stream ends, but never after a status other than 200.
       try await exchange.respond(
         HTTPResponse(
-          contentType: ChangeStream.mediaType, body: ByteBuffer(ChangeStream.preamble + failure.event)))
+          contentType: StreamSession.mediaType, body: ByteBuffer(StreamSession.preamble + failure.event)))
     } else {
       try await exchange.respond(failure.response)
     }
@@ -163,7 +163,10 @@ public final class TablesHandler: HTTPHandler {
       for tables in service.projections(for: client) {
         // One projection that has stopped must not hide the others.
         let positions = try? await service.positions(of: tables.version(atLeast: [], timeout: .seconds(1)))
-        list.append(["name": .string(tables.name.text), "position": positions.map { JSONValue($0) } ?? .null])
+        list.append([
+          "name": .string(tables.name.text), "position": positions.map { JSONValue($0) } ?? .null,
+          "state": .string(tables.condition(following: nil).rawValue),
+        ])
       }
       body = ByteBuffer((["projections": .array(list)] as JSONValue).text() + "\n")
     } else {
@@ -210,14 +213,15 @@ public final class TablesHandler: HTTPHandler {
   private func send(
     _ request: RowsRequest, of projection: String, to client: TablesClient, _ exchange: inout Exchange
   ) async throws {
-    let result = try await service.rows(request, of: projection, for: client) { version in
+    let result = try await service.rows(request, of: projection, for: client) { version, condition in
       guard exchange.request.fields.contains("if-none-match") else { return false }
       let position = service.positions(of: version).joined(separator: ",")
-      let tag = Self.entityTag(version, position, request, client)
+      let tag = Self.entityTag(version, position, condition, request, client)
       guard HTTPConditions(exchange.request, HTTPValidators(entityTag: tag), now: 0) == .notModified else {
         return false
       }
       exchange.fields.append("Varve-Position", position)
+      exchange.fields.append("Varve-State", condition.rawValue)
       exchange.fields.append("ETag", tag.description)
       return true
     }
@@ -227,10 +231,15 @@ public final class TablesHandler: HTTPHandler {
     try requireUnrevoked(client)
     let position = rows.positions.joined(separator: ",")
     exchange.fields.append("Varve-Position", position)
+    exchange.fields.append("Varve-State", rows.condition.rawValue)
     if request.isLookup && rows.count == 0 {
-      throw TablesError(404, "unknown_row", "there is no row with this key")
+      throw TablesError(
+        404, "unknown_row", "there is no row with this key",
+        hint: rows.condition == .running
+          ? nil : "the projection is \(rows.condition.rawValue), and may lack the row's event")
     }
-    exchange.fields.append("ETag", Self.entityTag(rows.version, position, request, client).description)
+    exchange.fields.append(
+      "ETag", Self.entityTag(rows.version, position, rows.condition, request, client).description)
     exchange.fields.append(
       "Content-Type", request.format == .csv ? "text/csv; charset=utf-8" : request.format.mediaType)
     if rows.file == nil && rows.bytes.count <= Self.partBytes {
@@ -261,10 +270,11 @@ public final class TablesHandler: HTTPHandler {
 
   /// The sum of the offsets grows with every event, so two states of the same tables never rely on the checksum to differ.
   private static func entityTag(
-    _ version: TablesVersion, _ position: String, _ request: RowsRequest, _ client: TablesClient
+    _ version: TablesVersion, _ position: String, _ condition: TablesCondition, _ request: RowsRequest,
+    _ client: TablesClient
   ) -> EntityTag {
     var covered = ByteBuffer(capacity: 128)
-    for part in [version.build, position, request.format.rawValue, client.name ?? ""] {
+    for part in [version.build, position, condition.rawValue, request.format.rawValue, client.name ?? ""] {
       covered.append(part)
       covered.append(" ")
     }
@@ -276,11 +286,18 @@ public final class TablesHandler: HTTPHandler {
     _ projection: String, _ query: HTTPQuery, _ client: TablesClient, _ exchange: inout Exchange
   ) async throws {
     try await changes.confirm()
-    let stream = try ChangeStream(
-      followed(projection, query, client), query.parameters,
-      lastEventID: exchange.request.fields["last-event-id"], changes,
-      on: exchange.loop)
-    let head = HTTPResponseHead(fields: ["Content-Type": ChangeStream.mediaType, "X-Accel-Buffering": "no"])
+    let parameters = query.parameters.filter { $0.name != "_token" }
+    let stream: any ClientStream
+    // The other name may be that of a column or of a parameter.
+    if parameters.first(where: { $0.name == "table" || $0.name == "query" })?.name == "query" {
+      stream = try await QueryStream(projection, parameters, for: client, changes, on: exchange.loop)
+    } else {
+      stream = try ChangeStream(
+        followed(projection, query, client), parameters,
+        lastEventID: exchange.request.fields["last-event-id"], changes,
+        on: exchange.loop)
+    }
+    let head = HTTPResponseHead(fields: ["Content-Type": StreamSession.mediaType, "X-Accel-Buffering": "no"])
     let (path, loop) = (exchange.request.path, exchange.loop)
     try await exchange.stream(head) { response throws(HTTPError) in
       self.streams.increment()

@@ -1,42 +1,22 @@
 import Core
 import Log
+import Publishing
 import Runtime
-
-/// The readers at the ends of change topics. Each event loop has one for each topic that its streams follow, so a record is read and
-/// encoded once for all of them, and reaches them without a lock.
-final class TopicTails: Sendable {
-  private struct Key: Hashable {
-    let topic: UUID
-    let loop: ObjectIdentifier
-  }
-
-  private let tails = LockedValue<[Key: TopicTail]>([:])
-
-  /// Returns the reader of a topic, which runs for as long as it has subscribers. The caller adds one before it suspends.
-  func tail(of topic: Topic, table: String, _ source: ChangeSource, on loop: EventLoop) -> TopicTail {
-    let key = Key(topic: topic.id, loop: ObjectIdentifier(loop))
-    if let tail = tails.withLock({ $0[key] }) { return tail }
-    let tail = TopicTail(topic, table: table, on: loop)
-    tails.withLock { $0[key] = tail }
-    loop.spawn { await tail.run(source) { self.tails.withLock { $0[key] = nil } } }
-    return tail
-  }
-}
 
 /// The reader at the end of one change topic.
 ///
 /// `@unchecked Sendable`: it and its subscribers are confined to one event loop.
-final class TopicTail: @unchecked Sendable {
+final class TopicTail: Feed, @unchecked Sendable {
   final class Subscriber {
     let filters: [ChangeFilter]
-    let wakeup: AsyncCondition
+    private let wakeup: AsyncCondition
     /// False while it is behind, and reads the log itself.
-    var isLive = false
-    fileprivate var pending: [ChangeEvent] = []
-    fileprivate var pendingBytes = 0
+    fileprivate(set) var isLive = false
+    private var pending: [ChangeEvent] = []
+    private var pendingBytes = 0
 
-    init(_ filters: [ChangeFilter], on loop: EventLoop) {
-      (self.filters, wakeup) = (filters, AsyncCondition(loop))
+    init(_ filters: [ChangeFilter], waking wakeup: AsyncCondition) {
+      (self.filters, self.wakeup) = (filters, wakeup)
     }
 
     var hasPending: Bool { !pending.isEmpty }
@@ -45,75 +25,96 @@ final class TopicTail: @unchecked Sendable {
       pendingBytes = 0
       return exchange(&pending, with: [])
     }
+
+    fileprivate func add(_ event: ChangeEvent) {
+      guard isLive, pending.last !== event else { return }
+      if !hasPending { wakeup.wake() }
+      pending.append(event)
+      pendingBytes += event.text.count
+      if pendingBytes > TopicTail.pendingBytesMaximum { fallBehind() }
+    }
+
+    fileprivate func fallBehind() {
+      (isLive, pending, pendingBytes) = (false, [], 0)
+      wakeup.wake()
+    }
   }
 
   private static let pendingBytesMaximum = 1 << 20
-  private static let confirmationInterval = Duration.seconds(1)
 
-  private let table: String
-  private let topic: Topic
-  /// The live subscribers have been given all records before this place.
-  private(set) var end: ChangeID
+  private let table: FollowedTable
+  /// The live subscribers have been given all records before this offset.
+  private(set) var end: Int64
+  private(set) var condition = TablesCondition.running
   /// The reason why it has stopped.
   private(set) var failure: (any Error)?
   private let loop: EventLoop
   /// By their first filter, so that an event costs nothing for the streams of other rows.
   private var subscribers: [ChangeFilter?: [ObjectIdentifier: Subscriber]] = [:]
+  /// The subscribers that have a change of the present commit, and need its last record too.
+  private var awaitingCommit: [ObjectIdentifier: Subscriber] = [:]
 
-  fileprivate init(_ topic: Topic, table: String, on loop: EventLoop) {
-    (self.topic, self.table, self.loop) = (topic, table, loop)
-    end = ChangeID(next: topic.partitions[0].extent().end.value, time: loop.time.wall.seconds, in: topic)
+  init(_ table: FollowedTable, on loop: EventLoop) {
+    (self.table, self.loop, end) = (table, loop, table.partition.extent().end.value)
   }
 
   func add(_ subscriber: Subscriber) {
+    condition = table.condition
     subscribers[subscriber.filters.first, default: [:]][ObjectIdentifier(subscriber)] = subscriber
   }
 
+  /// Begins to deliver events to a subscriber that has reached `end`.
+  func join(_ subscriber: Subscriber, isInCommit: Bool) {
+    subscriber.isLive = true
+    if isInCommit { awaitingCommit[ObjectIdentifier(subscriber)] = subscriber }
+  }
+
   func remove(_ subscriber: Subscriber) {
+    awaitingCommit[ObjectIdentifier(subscriber)] = nil
     let filter = subscriber.filters.first
     subscribers[filter]?[ObjectIdentifier(subscriber)] = nil
     if subscribers[filter]?.isEmpty == true { subscribers[filter] = nil }
   }
 
-  /// - Parameter retire: keeps further streams from finding this reader.
-  fileprivate func run(_ source: ChangeSource, retire: () -> Void) async {
-    defer { retire() }
+  func run() async {
     do {
-      let partition = topic.partitions[0]
-      var subscription = try await partition.subscribe(from: .offset(LogOffset(end.next)))
       while !subscribers.isEmpty {
-        _ = try await subscription.waitForMore(atMost: Self.confirmationInterval)
-        let (now, confirmed) = (loop.time.wall.seconds, partition.extent().end.value)
+        _ = try await table.partition.subscribe(from: .offset(LogOffset(end))).waitForMore(
+          atMost: StreamSession.checkInterval)
+        let confirmed = table.partition.extent().end.value
         // This ends the streams of a node that has lost its leader, and applies revocations before any later record is sent.
-        try await source.confirm()
-        while end.next < confirmed, let batch = try await subscription.nextIfAny() {
-          for event in try ChangeEvent.events(in: batch, from: end, table: table) { deliver(event) }
-          end.next = subscription.nextOffset.value
+        try await table.source.confirm()
+        while end < confirmed {
+          if let events = try await table.events(in: end..<confirmed) {
+            for event in events { deliver(event) }
+          } else {
+            end = confirmed
+            releaseSubscribers()
+          }
           await loop.yield()
         }
-        if end.next >= partition.extent().end.value { end.time = now }
+        condition = table.condition
       }
     } catch {
       failure = error
-      for group in subscribers.values {
-        for subscriber in group.values { subscriber.wakeup.wake() }
-      }
+      releaseSubscribers()
     }
   }
 
+  private func releaseSubscribers() {
+    for subscriber in subscribers.values.flatMap(\.values) { subscriber.fallBehind() }
+  }
+
   private func deliver(_ event: ChangeEvent) {
-    end.time = max(end.time, event.id.time)
+    end = event.offset + 1
     for filter in Set<ChangeFilter?>(event.filters).union([nil]) {
-      guard let group = subscribers[filter] else { continue }
-      for subscriber in group.values where subscriber.isLive && event.matches(subscriber.filters) {
-        if !subscriber.hasPending { subscriber.wakeup.wake() }
-        subscriber.pending.append(event)
-        subscriber.pendingBytes += event.text.count
-        if subscriber.pendingBytes > Self.pendingBytesMaximum {
-          subscriber.isLive = false
-          _ = subscriber.takePending()
-        }
+      for (id, subscriber) in subscribers[filter] ?? [:]
+      where subscriber.isLive && event.matches(subscriber.filters) {
+        subscriber.add(event)
+        if event.commit == nil { awaitingCommit[id] = subscriber }
       }
     }
+    if event.commit == nil { return }
+    for subscriber in exchange(&awaitingCommit, with: [:]).values { subscriber.add(event) }
   }
 }

@@ -46,7 +46,7 @@ struct QueryCommand: DataCommand {
   func execute(_ console: Console) async throws {
     var request = request
     if request.parameters.first?.contains("=") == false { request.name = request.parameters.removeFirst() }
-    var (rows, next) = ([JSONValue](), String?.none)
+    var (rows, next, state) = ([JSONValue](), String?.none, String?.none)
     repeat {
       var page = request
       page.parameters =
@@ -55,7 +55,12 @@ struct QueryCommand: DataCommand {
       let response = try await options.node.call(QueryOperations.query, page, console)
       rows += response.rows
       next = response.next
+      if response.state != "running" { state = response.state }
     } while next != nil && rows.count < limit
+    if let state {
+      try console.note(
+        "warning: the projection is \(state), so these rows lack newer events: see `varve projections list`")
+    }
 
     guard let columns = rows.first?.object?.members else { return try console.note("no rows") }
     try options.print(rows, console) { rows in

@@ -28,7 +28,7 @@ package struct ChangeMark: Equatable, CustomStringConvertible {
     for position in positions { places[position.partition] = Place(offset: position.next.value, count: 0) }
   }
 
-  /// The mark after a record. Records of differences have only the position of the tables that were compared.
+  /// The mark after a record. Records of differences, except the last, have only the position of the tables that were compared.
   package init(after record: Record) {
     let parts = (record.header(Self.header) ?? ";" + (record.header("varve_at") ?? "")).split(
       separator: ";", omittingEmptySubsequences: false)
@@ -49,6 +49,11 @@ package struct ChangeMark: Equatable, CustomStringConvertible {
       + places.sorted { $0.key < $1.key }.map { "\($0.key)@\($0.value.offset)+\($0.value.count)" }.joined(
         separator: ",")
   }
+
+  var recordHeader: RecordHeader { RecordHeader(key: Self.header, value: ByteBuffer(description)) }
+
+  /// The positions of tables that have made all changes that it covers.
+  var positions: Positions { places.mapValues { $0.offset &+ ($0.count > 0 ? 1 : 0) } }
 
   func covers(_ place: Place, of partition: PartitionID) -> Bool {
     places[partition].map { place <= $0 } ?? false
@@ -79,6 +84,10 @@ final class ChangePublisher {
   private var hasStamp: Bool
   private var mark = ChangeMark()
   private var markEnd = LogOffset.zero
+  /// The positions of the last commit that a follower has seen in the topic.
+  private var committed: Positions?
+  /// No change before these positions ends a commit, because the topic has a part of a commit that reaches them.
+  private var interrupted: Positions = [:]
   /// Set once this node leads.
   private var topic: ChangeTopic?
 
@@ -105,22 +114,43 @@ final class ChangePublisher {
   /// Publishes the differences between the table and the topic if there may be any, and returns their number. Call it between
   /// transactions.
   func reconcile(at positions: Positions) async throws -> Int {
-    guard let topic = try await topicIfLeading(), mark.stamp != stamp else { return 0 }
+    guard let topic = try await topicIfLeading() else {
+      try await stampIfPublished(positions)
+      return 0
+    }
     // Tables that are behind the topic would publish rows of the past.
-    guard mark.places.allSatisfy({ $0.value <= .init(offset: positions[$0.key, default: 0], count: 0) })
-    else { return 0 }
+    guard mark.stamp != stamp, positions.reaches(mark.positions) else { return 0 }
     let diff = try await TableDiff(topic)
     try await tables.store.change { try await diff.compare(with: $0.reader) }
+    var new = ChangeMark(at: positions.tokens)
+    new.stamp = stamp
     let count = try await diff.publish(
-      ChangeOrigin(at: positions.tokens, generation: tables.generation.version))
-    try await tables.store.write { tables throws(DatabaseError) in try setStamp(true, tables.writer) }
-    mark = ChangeMark(at: positions.tokens)
-    mark.stamp = stamp
+      ChangeOrigin(at: positions.tokens, generation: tables.generation.version),
+      endingWith: [new.recordHeader])
+    let end = ConsistencyToken(topic.partition.id, next: topic.partition.extent().end).text(in: log)
+    try await tables.store.write { tables throws(DatabaseError) in
+      try setStamp(true, tables.writer)
+      try tables.writer.setState(TablesState.Key.compared(relation.name), ByteBuffer(end))
+    }
+    mark = new
     return count
   }
 
+  /// Gives a follower's new tables the stamp once the topic has all of their changes, so that streams can start from them.
+  private func stampIfPublished(_ positions: Positions) async throws {
+    guard !hasStamp, log.hasTopic(name) else { return }
+    try await readMark(of: log.partition(PartitionID(name, 0)))
+    guard mark.stamp == stamp, committed?.reaches(positions) == true else { return }
+    try await tables.store.write { tables throws(DatabaseError) in try setStamp(true, tables.writer) }
+  }
+
   /// Returns when the changes of a transaction may be committed, with the number of those that were appended.
-  func publish(_ all: [(event: Int, change: RowChange)], of decoded: DecodedEvents, in writer: TableWriter)
+  ///
+  /// - Parameter positions: those after the transaction. The last change is marked as the end of a commit.
+  func publish(
+    _ all: [(event: Int, change: RowChange)], of decoded: DecodedEvents, at positions: Positions,
+    in writer: TableWriter
+  )
     async throws -> Int
   {
     var changes: [Change] = []
@@ -136,7 +166,8 @@ final class ChangePublisher {
     while true {
       if let topic = try await topicIfLeading() {
         try setStamp(mark.stamp == stamp, writer)
-        return try await append(changes.filter { !mark.covers($0.place, of: $0.partition) }, to: topic)
+        return try await append(
+          changes.filter { !mark.covers($0.place, of: $0.partition) }, at: positions, to: topic)
       }
       guard log.hasTopic(name) else { break }
       let partition = try log.partition(PartitionID(name, 0))
@@ -157,11 +188,12 @@ final class ChangePublisher {
 
   /// Takes the place of `publish` for a transaction whose changes do not fit into memory. The next `reconcile` publishes its effect.
   func postpone(in writer: TableWriter) throws(DatabaseError) {
-    mark.stamp = ""
+    (mark.stamp, hasOtherRows) = ("", true)
     try setStamp(false, writer)
   }
 
-  private func append(_ changes: [Change], to topic: ChangeTopic) async throws -> Int {
+  private func append(_ changes: [Change], at positions: Positions, to topic: ChangeTopic) async throws -> Int
+  {
     var (records, bytes): ([Record], Int) = ([], 0)
     for (index, (partition, place, change)) in changes.enumerated() {
       let at = ConsistencyToken(partition, next: LogOffset(place.offset + 1))
@@ -171,8 +203,15 @@ final class ChangePublisher {
       mark.places[partition] = place
       guard bytes >= Self.appendBytes || index == changes.count - 1 else { continue }
       // An append is atomic, so the topic always ends with a mark.
-      records[records.count - 1].headers.append(
-        RecordHeader(key: ChangeMark.header, value: ByteBuffer(mark.description)))
+      records[records.count - 1].headers.append(mark.recordHeader)
+      if index == changes.count - 1 {
+        if mark.stamp == stamp && positions.reaches(interrupted) {
+          records[records.count - 1].headers.append(.commit(at: positions.tokens))
+        } else {
+          // The topic may not equal the table yet. The next comparison ends the commit.
+          mark.stamp = ""
+        }
+      }
       try await topic.partition.append(records)
       (records, bytes) = ([], 0)
     }
@@ -183,13 +222,15 @@ final class ChangePublisher {
     guard topic == nil, log.acceptsAppends else { return topic }
     let opened = try await ChangeTopic(
       of: relation, by: filters, in: revision.name, from: revision.topics, log: log)
-    mark = try await opened.lastRecord().map(ChangeMark.init(after:)) ?? ChangeMark()
+    let last = try await opened.lastRecord()
+    mark = last.map(ChangeMark.init(after:)) ?? ChangeMark()
     if !hasStamp || mark.stamp != stamp { mark.stamp = "" }
     // The mark may be from other topics, or from events that the log has lost.
     let partitions = try revision.partitions(in: log)
     mark.places = mark.places.filter { id, place in
       partitions.contains { $0.id == id && place <= .init(offset: $0.nextOffset.value, count: 0) }
     }
+    if last.flatMap({ PublishedChange($0) })?.commit == nil { interrupted = mark.positions }
     topic = opened
     return opened
   }
@@ -197,9 +238,9 @@ final class ChangePublisher {
   private func readMark(of partition: Partition) async throws {
     let extent = partition.extent()
     guard extent.end != markEnd, extent.count > 0 else { return }
-    var subscription = try partition.subscription(from: extent.end.advanced(by: -1))
-    mark =
-      try await subscription.nextIfAny()?.records().last.map { ChangeMark(after: $0.record) } ?? ChangeMark()
+    let last = try await partition.record(before: extent.end)
+    mark = last.map(ChangeMark.init(after:)) ?? ChangeMark()
+    committed = last.flatMap { PublishedChange($0)?.commit }.map(Positions.init(of:))
     markEnd = extent.end
   }
 

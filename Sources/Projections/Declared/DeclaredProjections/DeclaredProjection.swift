@@ -34,6 +34,8 @@ public final class DeclaredProjection: Sendable {
     var holdsLog = true
     var sizeBytes = 0
     var lags: [PartitionID: LagTracker] = [:]
+    /// The last look at the lag, which costs too much for each read.
+    var lagCheck: (time: MonotonicInstant, isBehind: Bool)?
     var changes: Int64 = 0
 
     /// The newest revision that is known to have been in use.

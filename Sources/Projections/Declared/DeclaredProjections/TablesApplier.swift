@@ -29,8 +29,8 @@ final class TablesApplier {
   private static let lookupInterval = Duration.milliseconds(250)
 
   private(set) var state: TablesState
-  private let declaration: Declaration
-  private let store: Store
+  let declaration: Declaration
+  let store: Store
   private let context: DeclaredContext
   /// The generation that learns of commits; nil for temporary tables.
   private let generation: OpenGeneration?
@@ -48,6 +48,10 @@ final class TablesApplier {
   /// See `OrderedReader.overtaken`.
   private(set) var overtaken: Set<PartitionID> = []
 
+  /// The requests whose arrival ends the wait of a step.
+  var appends: PendingAppends?
+
+  var readsAhead: Bool { readAhead != nil }
   /// Nobody reads a build, so a slow batch need not keep other builds waiting.
   private var commitBoundary: Boundary { counts == nil ? .event : .batch }
 
@@ -113,8 +117,8 @@ final class TablesApplier {
   func step(taking turns: AsyncSemaphore? = nil, beforeWaiting: () -> Void = {}) async throws {
     try Task.checkCancellation()
     let (log, order) = (context.log, state.revision.orderTopic)
-    let watch = AppendWatch(
-      try state.revision.partitions(in: log) + (log.hasTopic(order) ? log.topic(order).partitions : []))
+    var watch = AppendWatch(try state.revision.partitions(in: log) + (log.hasTopic(order) ? log.topic(order).partitions : []))
+    watch.appends = appends
     try await reconcileChanges()
     let wasAhead = readAhead != nil
     var chunk = try await nextChunk()
@@ -195,7 +199,7 @@ final class TablesApplier {
     return chunk
   }
 
-  private func reconcileChanges() async throws {
+  func reconcileChanges() async throws {
     guard let counts, let generation else { return }
     for publisher in publishers {
       counts.changes.increment(by: UInt64(try await publisher.reconcile(at: state.positions)))
@@ -297,10 +301,15 @@ final class TablesApplier {
     index: Int, event: RejectedEvent
   )? {
     let stopsAtUnknown = state.revision.event.stopsAtUnknownTypes
-    if decoded.faults.isEmpty && !stopsAtUnknown { return nil }
+    let guardedFrom = state.revision.guardedFrom ?? .max
+    if decoded.faults.isEmpty && !stopsAtUnknown && guardedFrom == .max { return nil }
     let maximum = declaration.errorPolicy.rejectsMaximum ?? .max
     var rejected = state.rejected
     for index in range where decoded.events[index].runs.isEmpty {
+      if decoded.events[index].offset >= guardedFrom, decoded.faults[index] != nil || decoded.events[index].isUnknown {
+        let cause = decoded.faults[index]?.explanation ?? "no handler takes this type"
+        return (index, decoded.rejected(index, because: "\(cause), but the guard has accepted the event"))
+      }
       var cause = "no handler takes this type, and projections.unknown_types is stop"
       if let fault = decoded.faults[index] {
         rejected += 1
@@ -319,27 +328,64 @@ final class TablesApplier {
 
   /// Applies a range of events, or a prefix of it, in one transaction, and returns the index of the next one.
   private func commit(_ chunk: inout Chunk, _ range: Range<Int>) async throws -> Int {
+    var end = range.lowerBound
+    try await commit { tables, new in
+      end = try await write(&chunk, range, endingAt: commitBoundary, to: tables, &new)
+      return (chunk.decoded, range.lowerBound..<end)
+    }
+    return end
+  }
+
+  /// Has the guard decide requests, and commits the accepted events once `append` has made them durable. The tables must be at the end
+  /// of the log.
+  func commit(_ requests: [PendingAppend], _ empty: AppendDraft, append: (AppendDraft, LogOffset) async throws -> Void) async throws {
+    let (partition, first) = (empty.partition, state.positions[empty.partition, default: 0])
+    let round = Guard(requests, empty, from: first, declaration, input.value.decoder, runner)
+    while true {
+      do {
+        return try await commit { tables, new in
+          let (draft, decoded) = try await round.decide(in: tables)
+          let end = first + Int64(draft.records.count)
+          let chunk = Chunk(decoded: decoded, positions: [partition: end], orderOffset: state.orderOffset)
+          try await account(for: chunk, decoded.events.indices, in: &new, tables)
+          // An error of the database must show before the events are durable.
+          try await tables.flush()
+          try await append(draft, LogOffset(first))
+          input.value.reader.skip(partition, to: end)
+          return (decoded, decoded.events.indices)
+        }
+      } catch is Guard.Repetition {
+        continue
+      } catch DatabaseError.exceeded(let limit) {
+        throw try await explain(limit)
+      }
+    }
+  }
+
+  /// Runs one transaction, and publishes its changes before the commit.
+  ///
+  /// - Parameter body: applies events, and returns them.
+  private func commit(_ body: (Tables, inout TablesState) async throws -> (DecodedEvents, Range<Int>)) async throws {
     var new = state
-    let end = try await store.write(orThrow: { $0 as any Error }) { tables in
+    let (decoded, applied) = try await store.write(orThrow: { $0 as any Error }) { tables in
       if store.isShared { try await requireKnownPositions(tables) }
-      let end = try await write(&chunk, range, endingAt: commitBoundary, to: tables, &new)
-      let decoded = chunk.decoded
+      let (decoded, applied) = try await body(tables, &new)
       for publisher in publishers {
         if runner.writer.hasDroppedChanges {
           try publisher.postpone(in: tables.writer)
           continue
         }
-        let count = try await publisher.publish(runner.writer.changes, of: decoded, in: tables.writer)
+        let count = try await publisher.publish(
+          runner.writer.changes, of: decoded, at: new.positions, in: tables.writer)
         counts?.changes.increment(by: UInt64(count))
       }
       generation?.beginCommit()
-      return end
+      return (decoded, applied)
     }
     state = new
-    counts?.record(chunk.decoded, range.lowerBound..<end)
+    counts?.record(decoded, applied)
     try generation?.recordCommit(new)
     if runner.writer.hasDroppedChanges { try await reconcileChanges() }
-    return end
   }
 
   private func write(
@@ -348,12 +394,12 @@ final class TablesApplier {
   ) async throws -> Int {
     let end = try await runner.apply(&chunk.decoded, range, endingAt: boundary, in: tables)
     if let stop = firstStop(in: chunk.decoded, range.lowerBound..<end) { throw Stop(event: stop.event) }
-    try account(for: chunk, range.lowerBound..<end, in: &new, tables.writer)
+    try await account(for: chunk, range.lowerBound..<end, in: &new, tables)
     return end
   }
 
   /// A database server may have lost commits, as in a restore, or completed one whose connection had failed.
-  private func requireKnownPositions(_ tables: Tables) async throws(DatabaseError) {
+  func requireKnownPositions(_ tables: Tables) async throws(DatabaseError) {
     // The lock waits for such a commit.
     try tables.writer.write("UPDATE varve_state SET name = name WHERE name = ?1", TablesState.Key.declaration)
     guard try await tables.reader.positions(since: state.revision) == state.positions else {
@@ -364,9 +410,9 @@ final class TablesApplier {
 
   /// Writes the positions, the rejected events and the counts of types.
   private func account(
-    for chunk: Chunk, _ range: Range<Int>, in new: inout TablesState, _ writer: TableWriter
-  ) throws {
-    let decoded = chunk.decoded
+    for chunk: Chunk, _ range: Range<Int>, in new: inout TablesState, _ tables: Tables) async throws {
+    let (decoded, writer) = (chunk.decoded, tables.writer)
+    try await decoded.index(range, at: context.time.wall.milliseconds, in: tables)
     var unhandled = [Int64?](repeating: nil, count: decoded.types.count)
     for index in range {
       let event = decoded.events[index]

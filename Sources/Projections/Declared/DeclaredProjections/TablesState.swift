@@ -14,6 +14,7 @@ public struct TablesState: Sendable {
     static let (declaration, order, loss) = ("declaration", "order", "loss")
     static func timeline(of topic: TopicName) -> String { "timeline.\(topic)" }
     static func changes(of table: String) -> String { "changes.\(table)" }
+    static func compared(_ table: String) -> String { "compared.\(table)" }
     static func reached(_ revision: Revision) -> String { "revision.\(revision.number)" }
   }
 

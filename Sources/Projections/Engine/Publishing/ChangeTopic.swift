@@ -59,6 +59,12 @@ public struct ChangeTopic: Sendable {
     }
   }
 
+  /// Opens the topic only to encode rows as its records have them.
+  public init(of relation: Relation, in partition: Partition) {
+    (self.relation, self.partition) = (relation, partition)
+    (keyColumns, filterColumns) = (relation.indexes(of: relation.key), [])
+  }
+
   // MARK: Records
 
   public func record(_ change: RowChange, _ origin: ChangeOrigin) -> Record {
@@ -67,8 +73,8 @@ public struct ChangeTopic: Sendable {
       filter: filter(of: change.row))
   }
 
-  func key(of row: [SQLValue]) -> ByteBuffer { object(keyColumns, of: row) }
-  func value(of row: [SQLValue]) -> ByteBuffer { object(relation.columns.indices, of: row) }
+  public func key(of row: [SQLValue]) -> ByteBuffer { object(keyColumns, of: row) }
+  public func value(of row: [SQLValue]) -> ByteBuffer { object(relation.columns.indices, of: row) }
   func filter(of row: [SQLValue]) -> ByteBuffer? {
     filterColumns.isEmpty ? nil : object(filterColumns, of: row)
   }
@@ -105,13 +111,27 @@ public struct ChangeTopic: Sendable {
   /// The newest record; nil if there is none, or if it was a tombstone that compaction has removed.
   public func lastRecord() async throws(LogError) -> Record? {
     try await partition.sync()
-    let extent = partition.extent()
-    if extent.count == 0 { return nil }
-    var subscription = try await partition.subscribe(from: .offset(extent.end.advanced(by: -1)))
+    return try await partition.record(before: partition.extent().end)
+  }
+}
+
+extension Partition {
+  /// The record that immediately precedes an offset; nil if there is none, or if it has been removed.
+  package func record(before end: LogOffset) async throws(LogError) -> Record? {
+    if end <= extent().first { return nil }
+    var subscription = try await subscribe(from: .offset(end.advanced(by: -1)))
     guard let batch = try await subscription.nextIfAny() else { return nil }
-    do { return try batch.records().last?.record } catch {
-      throw .record(partition.id, LogOffset(batch.header.baseOffset), error)
+    do { return try batch.records().last { $0.offset == end.value - 1 }?.record } catch {
+      throw .record(id, LogOffset(batch.header.baseOffset), error)
     }
+  }
+}
+
+extension RecordHeader {
+  /// The header of the last record of a commit. With that record, the topic has the rows of the table at these positions.
+  package static func commit(at positions: [ConsistencyToken]) -> RecordHeader {
+    RecordHeader(
+      key: ChangeHeader.commit, value: ByteBuffer(positions.map(\.description).joined(separator: ",")))
   }
 }
 
@@ -131,16 +151,19 @@ private enum ChangeHeader {
   static let position = "varve_at"
   static let generation = "varve_generation"
   static let filter = "varve_by"
+  static let commit = "varve_commit"
 }
 
 /// The state of the tables to which a change belongs.
 public struct ChangeOrigin: Sendable {
+  let positions: [ConsistencyToken]
   private let headers: [RecordHeader]
 
   /// - Parameters:
   ///   - positions: a query that waits for these sees the change.
   ///   - headers: further headers of each record.
   public init(at positions: [ConsistencyToken], generation: Int, headers: [RecordHeader] = []) {
+    self.positions = positions
     self.headers =
       [
         RecordHeader(
@@ -166,6 +189,8 @@ public struct PublishedChange: Hashable, Sendable {
   /// The positions of the tables, separated by commas.
   public let at: String
   public let generation: Int
+  /// The positions of the commit that ends with this change; nil if further changes belong to the commit.
+  public let commit: [ConsistencyToken]?
 
   /// Returns nil for any other record.
   public init?(_ record: Record) {
@@ -178,6 +203,7 @@ public struct PublishedChange: Hashable, Sendable {
     else { return nil }
     (self.key, self.at, self.generation) = (key, at, generation)
     (row, filter) = (record.value, header(ChangeHeader.filter))
+    commit = text(ChangeHeader.commit)?.split(separator: ",").compactMap { ConsistencyToken(String($0)) }
   }
 }
 

@@ -11,16 +11,16 @@ public import Runtime
 public final class CompiledRegistry: TableRegistry {
   private let engine: ProjectionEngine
   private let loop: EventLoop
-  private let changes: Set<ViewName>
+  private let changes: [ViewPublisher]
   private let projections: @Sendable () throws -> [any Projection]
   private let entries = LockedValue<[ProjectionName: CompiledTables]>([:])
 
   /// - Parameters:
-  ///   - changes: the views that have a change topic.
+  ///   - changes: the publishers of the views that have a change topic.
   ///   - loop: the event loop of connections to PostgreSQL.
   ///   - projections: returns new values of all projections. A running one may hold state that a replay of the past would disturb.
   public init(
-    _ engine: ProjectionEngine, changes: Set<ViewName>, on loop: EventLoop,
+    _ engine: ProjectionEngine, changes: [ViewPublisher], on loop: EventLoop,
     projections: @escaping @Sendable () throws -> [any Projection]
   ) {
     (self.engine, self.changes, self.loop, self.projections) = (engine, changes, loop, projections)
@@ -51,7 +51,7 @@ public final class CompiledRegistry: TableRegistry {
       let projection = reader.projection as? any PublishedProjection
     else { return nil }
     return try CompiledTables(
-      projection, reader, changes: changes, events: engine.log.events, pool: loop.pool,
+      projection, reader, changes: changes, engine: engine, pool: loop.pool,
       projections: projections)
   }
 
@@ -77,22 +77,22 @@ private final class CompiledTables: PublishedTables {
   let reader: ViewReader
   private let projection: any PublishedProjection
   private let queries: [PublishedSchema.Query]
-  private let changes: Set<String>
-  private let events: any EventSource
+  private let changes: [ViewPublisher]
+  private let engine: ProjectionEngine
   private let pool: BlockingPool
   private let projections: @Sendable () throws -> [any Projection]
   private let latest = LockedValue(Layout())
 
   init(
-    _ projection: any PublishedProjection, _ reader: ViewReader, changes: Set<ViewName>,
-    events: any EventSource,
+    _ projection: any PublishedProjection, _ reader: ViewReader, changes: [ViewPublisher],
+    engine: ProjectionEngine,
     pool: BlockingPool, projections: @escaping @Sendable () throws -> [any Projection]
   ) throws {
     (name, topics) = (projection.name, [projection.topic])
-    (self.projection, self.reader, self.events, self.pool, self.projections) = (
-      projection, reader, events, pool, projections
+    (self.projection, self.reader, self.engine, self.pool, self.projections) = (
+      projection, reader, engine, pool, projections
     )
-    self.changes = Set(changes.filter { $0.projection == projection.name }.map(\.view))
+    self.changes = changes.filter { $0.name.projection == projection.name }
     queries = try projection.queries.map { query in
       let fields = query.statement.parameters.map { "\($0.name) \($0.type.rawValue)" }.joined(separator: ", ")
       return PublishedSchema.Query(query.name, try Signature(parsingQuery: "(\(fields))"), query.statement)
@@ -105,7 +105,7 @@ private final class CompiledTables: PublishedTables {
     let known = latest.withLock { $0 }
     if known.schema.relations == views { return known }
     var schema = PublishedSchema(views, queries: queries)
-    for view in views where changes.contains(view.name) {
+    for view in views where publisher(of: view.name) != nil {
       schema.changes[view.name] = projection.filters(of: view)
     }
     let digest = SHA256.hash(ByteBuffer(views.map { $0.query?.sqlite ?? $0.selectAll }.joined()))
@@ -119,6 +119,30 @@ private final class CompiledTables: PublishedTables {
   {
     try await reader.catchUp(with: positions, timeout: timeout)
     return latest.withLock { $0 }.version(reader.current)
+  }
+
+  private func publisher(of view: String?) -> ViewPublisher? { changes.first { $0.name.view == view } }
+
+  func condition(following table: String?) -> TablesCondition {
+    let condition = TablesCondition(engine.statuses.filter { $0.projection == name })
+    return condition == .running ? publisher(of: table)?.condition ?? condition : condition
+  }
+
+  func waitForChange(from version: TablesVersion, timeout: Duration) async {
+    _ = await reader.waitForChange(after: version.positions, timeout: timeout)
+  }
+
+  /// The topic has only the states that its publisher has seen. A snapshot between two of them may have a row that the topic never
+  /// gets, and therefore never deletes.
+  func locator(of table: String, in changes: Partition) -> SnapshotLocator {
+    { _, version in
+      if let round = self.publisher(of: table)?.lastRound.withLock({ $0 }) {
+        return round.positions == version.positions ? round.end : nil
+      }
+      let end = changes.extent().end
+      let last = try await changes.record(before: end).flatMap { PublishedChange($0) }
+      return last?.commit == version.positions ? end : nil
+    }
   }
 
   /// No read counts as brief, because the key of a view is computed and may have no index.
@@ -140,8 +164,9 @@ private final class CompiledTables: PublishedTables {
     let build = latest.withLock { $0 }.version(reader.current).build
     func replay(_ projection: some Projection, into store: Store) async throws -> BuiltMoment {
       // The file system shows changes before it syncs them, and a replay reads only what is synced.
-      try await events.sync(PartitionID(projection.topic, 0))
-      let positions = try await Replay(projection, from: events).run(into: store, to: end, progress: progress)
+      try await engine.log.events.sync(PartitionID(projection.topic, 0))
+      let positions = try await Replay(projection, from: engine.log.events).run(
+        into: store, to: end, progress: progress)
       let views = try await store.createViews(of: projection)
       let version = TablesVersion(build: build, positions: positions.mapValues(\.value).tokens)
       return BuiltMoment(file: file, PublishedSchema(views, queries: queries), version, overtaken: [])

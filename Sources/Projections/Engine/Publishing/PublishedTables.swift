@@ -13,6 +13,15 @@ public protocol PublishedTables: Sendable {
   /// The schema of the tables in use. It changes with a declaration, or when a table is captured.
   var schema: PublishedSchema { get }
 
+  /// The condition of the tables in use, and also of a table's change topic if one is named. It runs no query.
+  func condition(following table: String?) -> TablesCondition
+
+  /// Returns when the tables may have another version, or after the timeout.
+  func waitForChange(from version: TablesVersion, timeout: Duration) async
+
+  /// Prepares to join later snapshots of a table with its change topic.
+  func locator(of table: String, in changes: Partition) async throws -> SnapshotLocator
+
   /// Waits until the tables have the events before `positions` and, in a cluster, all that another node may have shown. Positions
   /// of other topics are ignored. It runs no query.
   func version(atLeast positions: [ConsistencyToken], timeout: Duration) async throws(QueryError)
@@ -84,6 +93,23 @@ extension [BuiltMoment] {
     filter { $0.leads(to: goal, of: build) }.min {
       $0.positions.distance(to: goal) < $1.positions.distance(to: goal)
     }
+  }
+}
+
+/// Returns the offset of a change topic whose preceding records give exactly the rows of a snapshot; nil if no such offset is known.
+public typealias SnapshotLocator = @Sendable (TableReader, TablesVersion) async throws -> LogOffset?
+
+/// The extent to which tables keep up with the log. Every reader gets it, so it has no cause, which could quote an event.
+public enum TablesCondition: String, CaseIterable, Sendable {
+  case running, behind, stopped
+
+  private static let lagMaximum = (time: Duration.seconds(5), events: 100_000 as Int64)
+
+  public init(_ partitions: [ProjectionPartitionStatus]) {
+    let isBehind = partitions.compactMap(\.lag).contains {
+      $0.time > Self.lagMaximum.time || $0.events > Self.lagMaximum.events
+    }
+    self = partitions.contains { $0.lastError != nil } ? .stopped : isBehind ? .behind : .running
   }
 }
 

@@ -2,7 +2,7 @@ import Core
 import Crypto
 public import Database
 import JSON
-import Log
+public import Log
 import Runtime
 
 /// The differences between a table and the content of its change topic.
@@ -134,21 +134,32 @@ public final class TableDiff: Sendable {
 
   // MARK: Publishing
 
-  /// Appends the differences that were found, and returns their number. The next comparison can then begin.
+  /// Appends the differences that were found as one commit, and returns their number. The next comparison can then begin.
+  ///
+  /// - Parameter headers: further headers of the last record.
   @discardableResult
-  public func publish(_ origin: ChangeOrigin) async throws -> Int {
+  public func publish(_ origin: ChangeOrigin, endingWith headers: [RecordHeader] = []) async throws -> Int {
     var records: [Record] = []
     var (count, bytes) = (0, 0)
     // The rows of a table that was empty are numbered from 1.
     while var row = try database.run("SELECT * FROM pending WHERE rowid = ?1", (count + 1).sqlValue) {
+      if bytes >= ChangeTopic.batchBytes {
+        try Task.checkCancellation()
+        try await topic.append(records)
+        (records, bytes) = ([], 0)
+      }
       let record = origin.record(key: try row.take(), row: try row.take(), filter: try row.take())
       records.append(record)
       (count, bytes) = (count + 1, bytes + record.contentBytes)
-      if bytes < ChangeTopic.batchBytes { continue }
-      try Task.checkCancellation()
-      try await topic.append(records)
-      (records, bytes) = ([], 0)
     }
+    // Streams wait for the end of a commit that a crash has interrupted, and only a record can mark that end.
+    if count == 0, currentRound == .integer(1),
+      let last = try await topic.lastRecord().flatMap({ PublishedChange($0) }),
+      last.commit == nil
+    {
+      records = [origin.record(key: last.key, row: last.row, filter: last.filter)]
+    }
+    if !records.isEmpty { records[records.count - 1].headers += [.commit(at: origin.positions)] + headers }
     try await topic.append(records)
     try database.run("DELETE FROM pending")
     round.withLock { $0 += 1 }

@@ -42,6 +42,8 @@ public final class ViewPublisher: Sendable {
   private let time: any TimeSource
   private let logger: Logger
   private let lastFailure = LockedValue<String?>(nil)
+  /// The last round, and the end of the topic after it. A round without differences leaves no record.
+  let lastRound = LockedValue<(positions: [ConsistencyToken], end: LogOffset)?>(nil)
 
   public init(
     _ name: ViewName, in engine: ProjectionEngine, log: EventLog, time: any TimeSource, logger: Logger
@@ -51,6 +53,10 @@ public final class ViewPublisher: Sendable {
 
   /// The reason why changes are not published at present.
   public var failure: String? { lastFailure.withLock { $0 } }
+
+  var condition: TablesCondition {
+    failure != nil ? .stopped : log.acceptsAppends && lastRound.withLock { $0 == nil } ? .behind : .running
+  }
 
   /// Publishes changes until the task is cancelled. It blocks the loop for short times.
   public func run(on loop: EventLoop) async {
@@ -94,6 +100,7 @@ public final class ViewPublisher: Sendable {
       of: view, by: rule.filters, in: name.projection, from: [projection.topic], log: log)
     let diff = try await TableDiff(topic, groupedBy: rule.group)
     var published: [ConsistencyToken]?
+    defer { lastRound.withLock { $0 = nil } }
     while reader.current.generation == generation {
       let start = published
       let positions = try await reader.read { tables, snapshot in
@@ -119,6 +126,7 @@ public final class ViewPublisher: Sendable {
       }.get()
       guard let positions else { return }
       let count = try await diff.publish(ChangeOrigin(at: positions, generation: generation.number))
+      lastRound.withLock { $0 = (positions, topic.partition.extent().end) }
       if published == nil {
         logger.info(
           "change topic is current", ["topic": .describing(name.topic), "differences": .describing(count)])

@@ -74,7 +74,9 @@ struct TableBrowser {
           .busy, "Please wait: \(problem.detail). \(Markup.link("Check again", to: request.link))")
       } else if problem.code == "not_found" && side.isEmpty {
         main += Self.noTables
-      } else if problem.status == 503 && request.isRefresh && problem.code != "too_early" {
+      } else if problem.status == 503 && request.isRefresh
+        && !["too_early", "stopped"].contains(problem.code)
+      {
         // The open page keeps its rows during a failover.
         throw problem
       } else {

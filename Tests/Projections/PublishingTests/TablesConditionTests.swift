@@ -1,0 +1,17 @@
+import Log
+import Publishing
+import Testing
+
+@testable import Projections
+
+struct TablesConditionTests {
+  @Test(arguments: [
+    (0, 0, TablesCondition.running), (100_000, 5, .running), (100_001, 0, .behind), (1, 6, .behind),
+  ])
+  func anOldOrLongBacklogIsBehind(events: Int, seconds: Int, expected: TablesCondition) throws {
+    let status = ProjectionPartitionStatus(
+      projection: "shop", at: try #require(ConsistencyToken("orders-0@2")),
+      lag: .init(events: Int64(events), time: .seconds(seconds)), lastError: nil)
+    #expect(TablesCondition([status]) == expected)
+  }
+}
