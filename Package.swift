@@ -215,7 +215,7 @@ let projections: [Target] = [
   library("Projections/Domains/Namespace", .speed, on: "Projections"),
   library("Projections/Domains/Volumes", .size, on: "Projections"),
   library("Projections/Domains/Sync", .speed, on: "CBOR", "Projections"),
-  library("Projections/Declared/SQLSubset", .off, on: "CPgQuery", "Database"),
+  library("Projections/Declared/SQLSubset", .off, on: "CPgQuery", "EventFields"),
   library("Projections/Declared/Declarations", .off, on: "CommandLine", "Publishing", "SQLSubset"),
   library("Projections/Declared/DeclaredProjections", .size, on: "Capture", "Declarations"),
 ]

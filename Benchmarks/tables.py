@@ -31,7 +31,9 @@ TABLE = """create table orders (
   id text not null, customer text not null, cents integer not null, status text not null, version integer not null,
   primary key (id)
 ) strict, without rowid;"""
-HANDLER = "-- @on * (id text, customer.name text as customer, total decimal(2) as cents, status text, version integer)"
+# Varve stores a numeric as the integer that the other programs are given.
+DECLARED = TABLE.replace("cents integer", "cents numeric(18,2)")
+HANDLER = "-- @on * (id text, customer.name text as customer, total numeric(18,2) as cents, status text, version integer)"
 UPSERT = """insert into orders (id, customer, cents, status, version) values (:id, :customer, :cents, :status, :version)
 on conflict (id) do update set cents = excluded.cents, status = excluded.status, version = excluded.version;"""
 ROW = "/projections/orders/tables/orders/o-%08d"
@@ -95,7 +97,7 @@ class Benchmark:
         assert producer.flush(PATIENCE) == 0
 
     def declare(self, name, directive=""):
-        (self.node.folder / f"{name}.sql").write_text("\n".join([f"-- @from {name}", directive, TABLE, HANDLER, UPSERT]))
+        (self.node.folder / f"{name}.sql").write_text("\n".join([f"-- @from {name}", directive, DECLARED, HANDLER, UPSERT]))
         self.node.run("projections", "apply", f"{name}.sql", seconds=HOUR)
 
     def restart(self, prefix=()):

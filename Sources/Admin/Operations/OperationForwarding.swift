@@ -288,7 +288,7 @@ final class OperationForwarding: Sendable {
     let maximum = CallBody.bytesMaximum
     return try JSONValue(
       parsing: ByteBuffer(text).readable,
-      limits: JSONLimits(documentBytesMaximum: maximum, valuesMaximum: maximum))
+      limits: JSONLimits(documentBytesMaximum: maximum, valuesMaximum: maximum), duplicateKeys: .keepEvery)
   }
 
   private static let misunderstanding = CommandFailure(

@@ -6,7 +6,8 @@ import SQLSubset
 let sqlFuzz = FuzzTarget(name: "sql") { bytes in
   let columns: [Relation.Column] = [
     .init("i", .integer), .init("r", .real, isNullable: true), .init("s", .text, isNullable: true),
-    .init("b", .blob),
+    .init("b", .blob), .init("at", .timestamptz), .init("m", .numeric(precision: 9, scale: 2)),
+    .init("ok", .boolean), .init("j", .json),
   ]
   var checker = SQLChecker([Relation("t", columns: columns, key: ["i"])])
   for text in String(decoding: bytes, as: UTF8.self).split(separator: "\n").map(String.init) {

@@ -19,7 +19,9 @@ let tablesRequestFuzz = FuzzTarget(name: "tables-request") { bytes in
     "t",
     columns: [
       .init("a", .text), .init("b", .integer), .init("c", .real, isNullable: true),
-      .init("d", .blob, isNullable: true),
+      .init("d", .blob, isNullable: true), .init("e", .timestamptz),
+      .init("f", .numeric(precision: 9, scale: 2)), .init("g", .boolean), .init("h", .json),
+      .init("i", .interval),
     ],
     key: ["a", "b"])
   let mark = bytes.firstIndex(of: UInt8(ascii: "?")) ?? bytes.endIndex

@@ -10,7 +10,7 @@ import Testing
 let shop = """
   -- @from orders
   create table orders (id text not null, customer text not null, cents integer not null, primary key (id));
-  -- @on Placed (id text, customer.name text as customer, total decimal(2) as cents)
+  -- @on Placed (id text, customer.name text as customer, total integer as cents)
   insert into orders (id, customer, cents) values (:id, :customer, :cents) on conflict (id) do nothing;
 
   """
@@ -150,7 +150,7 @@ extension Diagnostic {
         cents INTEGER NOT NULL, PRIMARY KEY(id));
         -- @ON Placed (id text,
         --   customer.name text as customer,
-        --   total decimal(2) as cents)
+        --   total integer as cents)
       -- on conflict (a repeated event), nothing happens
       INSERT INTO orders(id,customer,cents) VALUES(:id,:customer,:cents)
       ON CONFLICT(id) DO NOTHING;

@@ -76,6 +76,6 @@ import Testing
     let file = try parse(parse(before.joined(separator: lineBreak)).text(expecting: [outcome]))
     #expect(file.tests.map(\.queries.count) == [2] && file.failures(of: file.tests[0], outcome) == [])
     #expect(file.text.hasSuffix([";", "-- id", "", "-- Kept."].joined(separator: lineBreak)))
-    #expect(Set(values.map(\.cell)).count == values.count)
+    #expect(Set(values.map { $0.cell(as: .text) }).count == values.count)
   }
 }

@@ -75,33 +75,38 @@ struct EventDecoderTests {
       ]
     ),
     (
-      "decimal(2)",
+      "numeric(18,2)",
       [
         "0.1": "10", "0.29": "29", #""12.50""#: "1250", "-1e-2": "-1", "1.230000000000000000000000": "123",
-        "-92233720368547758.08": "-9223372036854775808",
-      ], [#""12,50""#, "1.234", "1e999", "1e-999", "92233720368547758.08", "1.0000000000000000000000001"]
+        "-9999999999999999.99": "-999999999999999999",
+      ],
+      [
+        #""12,50""#, "1.234", "1e16", "1e999", "1e-999", "92233720368547758.08",
+        "1.0000000000000000000000001",
+      ]
     ),
     (
-      "decimal(2) rounded",
+      "numeric(18,2) rounded",
       [
         "1.005": "101", "-1.005": "-101", "1.00499999999999999999999999": "100", "0.005": "1", "0.0005": "0",
         "9e-999": "0",
       ],
-      ["92233720368547758.075"]
+      ["92233720368547758.075", "9999999999999999.995"]
     ),
     ("real", ["1": "1.0", "-0.0": "0.0", #""2.5e300""#: "2.5e+300"], ["1e999", #""NaN""#]),
     ("boolean", ["true": "1", "false": "0"], ["1", #""true""#]),
     (
-      "time",
+      "timestamptz",
       [
-        "-5": "-5", #""1970-01-01T01:00:00.0129+01:00""#: "12", #""1970-01-01 00:00-0130""#: "5400000",
+        "-5": "-5", #""1970-01-02""#: "86400000", #""1970-01-01T01:00:00.0129+01:00""#: "12",
+        #""1970-01-01 00:00-0130""#: "5400000",
         #""1970-01-01T24:00+00""#: "86400000", #""2024-02-29T00:00:00Z""#: "1709164800000",
         #""9999-12-31T23:59:59.999Z""#: "253402300799999", #""0001-01-01T00:00:00Z""#: "-62135596800000",
       ],
       [
         #""2026-01-01T00:00:00""#, #""2023-02-29T00:00Z""#, #""2026-01-01T24:01Z""#, #""10000-01-01T00:00Z""#,
         "253402300800000",
-        #""2026-01-01""#, "1.5",
+        #""0000-12-31""#, "1.5",
       ]
     ),
     (
@@ -109,8 +114,12 @@ struct EventDecoderTests {
       [#""2026-12-23""#: "'2026-12-23'", #""2026-12-23T23:30-01:00""#: "'2026-12-24'", "-1": "'1969-12-31'"],
       [#""2026-13-01""#, #""2026-00-00""#, #""0000-01-01T00:00+01:00""#]
     ),
+    (
+      "interval", [#""1 Day -2 hours""#: "79200000", #""PT-1.5S""#: "-1500"],
+      ["1", #""1 month""#, #""PTS""#, #""""#]
+    ),
     ("blob", [#""+/8=""#: "[251, 255]", #""-_8""#: "[251, 255]", #""""#: "[]"], [#""*""#, "1234"]),
-    ("json", [#"{ "a" : [1.0 ] }"#: #"'{ "a" : [1.0 ] }'"#, #""\u0000""#: #"'"\u0000"'"#], []),
+    ("json", [#"{ "a\" \\" : [1.0 ] }"#: #"'{"a\" \\":[1.0]}'"#, #""\u0000""#: #"'"\u0000"'"#], []),
   ]
 
   @Test(arguments: conversions)
@@ -142,7 +151,7 @@ struct EventDecoderTests {
     ("a text, b text", #" { "a" : "" , "b" : ":" } "#, "'' ':'"),
     ("a text", "{}", "! a is missing"),
     (
-      "a text optional, b text optional, c text default 'it''s', d decimal(1) default -2",
+      "a text optional, b text optional, c text default 'it''s', d numeric(2,1) default -2",
       #"{"a":null,"c":null}"#, "NULL NULL 'it's' -20"
     ),
     ("a integer optional", #"{"a":"secret"}"#, "! a is not an integer of at most 64 bits"),
@@ -203,9 +212,30 @@ struct EventDecoderTests {
     for record in texts.map({ event($0) }) + [event(bytes: [34, 255, 34])] {
       #expect(try decode(record, "*", "null").hasPrefix("! the value is not valid JSON"))
     }
+  }
+
+  @Test func skipsThePrefixOfConfluentsSerializers() throws {
+    let prefix = "\0\0\0\u{1}\u{2}"
     check(
-      try decode(event(bytes: [0, 0, 0, 1, 2, 9]), "*"),
-      "! the value refers to schema 258 of a schema registry; Avro and registries are not supported")
+      try decode(
+        event(prefix + #"{"a": 1}"#, key: prefix + #"{"k": 2}"#), "* (a integer, _key.k integer, _value)"),
+      #"1 2 '{"a":1}'"#)
+    let protobuf = ["t protobuf varve.cluster.v1.NodeJoined"]
+    for indexes: [UInt8] in [[0], [2, 2], [4, 0, 0x80, 1]] {
+      check(
+        try decode(event(bytes: Array(prefix.utf8) + indexes + [18, 1, 97]), "* (name)", from: protobuf),
+        "'a'")
+    }
+    for topics in [["t"], protobuf] {
+      for avro in ["\u{8}Anna", "\u{1}", ""] {
+        #expect(
+          try decode(event(prefix + avro), "* (name text)", from: topics).contains(
+            "schema 258 of its registry may be Avro"))
+      }
+    }
+    #expect(
+      try EventSample.guessInput(TopicName("t"), from: [event(prefix + "{}")], schemas: .builtIn).format
+        == .json)
   }
 
   @Test func limitsOnlyTheArraysThatAreRead() throws {

@@ -11,8 +11,8 @@ struct SignatureTests {
 
   @Test func layoutDoesNotChangeTheCanonicalForm() throws {
     let parsed = try selector(
-      "\"A\",B FROM t(\r\n--  id TEXT as id,\n-- l[*].\"n\" Decimal( 2 ) rounded default 1 AS m\n-- )")
-    #expect(parsed.description == "A, B from t (id text, l[*].n decimal(2) rounded default '1' as m)")
+      "\"A\",B FROM t(\r\n--  id TEXT as id,\n-- l[*].\"n\" Decimal( 9 , 2 ) rounded default 1 AS m\n-- )")
+    #expect(parsed.description == "A, B from t (id text, l[*].n numeric(9,2) rounded default '1' as m)")
   }
 
   /// The arguments of `@from` and of `@on`, with `^` at the mistake, and a part of the message or the hint.
@@ -29,7 +29,7 @@ struct SignatureTests {
     ("t", "A (^id)", "needs a type"),
     ("t", "A (id ^integr)", "did you mean integer?"),
     ("t", "A (id text^", "closing parenthesis"),
-    ("t", "A (n ^decimal(19))", "0 to 18"),
+    ("t", "A (n ^numeric(19,2))", "1 to 18"),
     ("t", "A (n integer default ^1.5)", "the default is not an integer"),
     ("t", "A (id text, ^a.id text)", "two fields are named id"),
     ("t", "A (a[*] text, ^b[*] text)", "different arrays"),
@@ -56,7 +56,7 @@ struct SignatureTests {
 
   @Test func convertsTheArgumentsOfAQuery() throws {
     let signature = try Signature(
-      parsingQuery: "(since time as start, open boolean default true, id blob optional)")
+      parsingQuery: "(since timestamptz as start, open boolean default true, id blob optional)")
     let expected: [String: SQLValue] = ["start": .integer(60_000), "open": .integer(1), "id": .null]
     #expect(try signature.values(of: ["since": "1970-01-01T00:01Z"]) == expected)
     for arguments in [[:], ["since": "soon"], ["since": "0", "start": "0"]] {
@@ -83,7 +83,7 @@ struct SignatureTests {
     #expect("\(input) \(sample.tombstones) \(sample.unreadable)" == "t typed by field type 1 1")
     #expect(
       signature
-        == #""_id" text as id, total decimal(2), by.firstName text optional as by_first_name, at time, l[*].n integer, v json"#
+        == #""_id" text as id, total numeric(18,2), by.firstName text optional as by_first_name, at timestamptz, l[*].n integer, v json"#
     )
     #expect(fields.filter { $0.isUnique && $0.isRecordKey }.map(\.field.name) == ["id"])
     #expect(

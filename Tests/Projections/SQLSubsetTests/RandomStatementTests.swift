@@ -46,11 +46,12 @@ private struct Grammar {
   func hasTheSameEffectOnBothStores(seed: Int) async throws {
     try await Stores.with("sql_random_\(seed)") { stores in
       var grammar = try Grammar(seed: UInt64(seed))
+      let tables = ["t", "u", "e"]
       var (compared, rejected) = (0, 0)
       for _ in 0..<30 {
-        for table in ["t", "u"] { _ = try await stores.run("delete from \(table)") }
-        for step in 0..<50 {
-          let text = grammar.expand(step % 10 == 0 ? "fill_t" : step % 10 == 1 ? "fill_u" : "statement")
+        for table in tables { _ = try await stores.run("delete from \(table)") }
+        for step in 0..<60 {
+          let text = grammar.expand(step % 12 < 3 ? "fill_\(tables[step % 12])" : "statement")
           stores.arguments = grammar.arguments()
           do {
             let outcomes = try await stores.run(text)

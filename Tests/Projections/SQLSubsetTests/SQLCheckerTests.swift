@@ -71,6 +71,8 @@ import Testing
       ("select 1 from " + nest("", "t", " cross join t", 240), "twice"),
       ("select " + nest("greatest(:j,", ":j", ")", 40), "too complex"),
       ("select " + nest("round(", ":r", ")", 40), "too complex"),
+      ("select " + nest("date_trunc('month',", "to_timestamp(:i)", ")", 40), "too complex"),
+      (nest("select at + interval '1 month' as at from (", "select at from e", ") q", 5), "too complex"),
       ("with c0 as (select 1)\(doubling) select 1 from c40", "too complex"),
       (nest("select n+n+n+n as n from (", "select n from t", ") q", 12), "too complex"),
       ("select '\0'", "zero byte"),
@@ -94,7 +96,7 @@ import Testing
       query.columns == [
         .init("id", .integer), .init("id_2", .integer, isNullable: true), .init("column3", .real),
       ])
-    #expect(checker.relations.map(\.key) == [["id"], ["k", "id"], ["id"]])
+    #expect(checker.relations.map(\.key) == [["id"], ["k", "id"], ["id"], ["id"]])
   }
 
   @Test func quotesAndCommentsHideTheirContent() throws {

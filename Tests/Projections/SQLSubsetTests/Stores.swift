@@ -118,7 +118,8 @@ final class Stores {
   private static func text(_ value: SQLValue, _ column: Relation.Column) throws -> String {
     switch (value, column.type) {
     case (.null, _) where column.isNullable: "null"
-    case (.integer(let number), .integer): "\(number)"
+    case (.integer(let number), let type) where !type.hasLength && type != .real: type.plainText(of: number)
+    case (.text(let text), .json): text
     case (.real(let number), .real): "\(number + 0)"
     case (.text(let text), .text): "'\(text)'"
     case (.bytes(let bytes), .blob): bytes.withReadableBytes { "\(Array($0))" }

@@ -12,11 +12,11 @@ from ..harness.postgres import Postgres
 EXAMPLES = ROOT / "docs/examples/projections"
 TOKEN = "the-token-of-a-reader"
 SHOP = """-- @from {topic}
-create table orders (id text primary key, cents integer not null);
--- @on Placed (id text, total decimal(2))
+create table orders (id text primary key, total numeric(9,2) not null);
+-- @on Placed (id text, total numeric(9,2))
 insert into orders values (:id, :total);
 -- @on Refunded (id text)
-update orders set cents = 0 where id = :id;
+update orders set total = 0 where id = :id;
 """
 
 
@@ -75,7 +75,7 @@ def test_examples_run_on_a_node(store, postgres, folder):
     append(node, "orders", [order], "--header", "ce_type=OrderPlaced")
     readings = [{"device": "d-1", "at": "2999-01-01T00:00:00Z", "readings": {"heat": heat}} for heat in (21.5, "hot", 22)]
     append(node, "telemetry", readings, "--key", "d-1")
-    node.wait_until("the balance", lambda: column("orders", "balances", "open_cents") == [250])
+    node.wait_until("the balance", lambda: column("orders", "balances", "unpaid") == [2.5])
     node.wait_until("the average", lambda: column("telemetry", "averages", "average") == [21.75])
     node.wait_until("the node's row", lambda: column("outages", "nodes", "removed") == [None])
     for name in names:
@@ -85,9 +85,9 @@ def test_examples_run_on_a_node(store, postgres, folder):
 def test_a_failed_test_shows_both_sides_and_write_repairs_it(folder):
     shutil.copy(EXAMPLES / "orders.sql", folder)
     original = (EXAMPLES / "orders.test.sql").read_text()
-    (folder / "orders.test.sql").write_text(original.replace("o-1 | 250", "o-1 | 99"))
+    (folder / "orders.test.sql").write_text(original.replace("o-1 | 2.50", "o-1 | 99"))
     failed = projections(folder, "test", code=65)
-    assert re.search(r"o-1 \| 99 +o-1 \| 250", failed.stderr) and "3 of 4 tests passed" in failed.stdout
+    assert re.search(r"o-1 \| 99 +o-1 \| 2.50", failed.stderr) and "3 of 4 tests passed" in failed.stdout
     projections(folder, "test", "orders.sql", "--write")
     assert (folder / "orders.test.sql").read_text() == original
 
@@ -126,7 +126,7 @@ def test_check_reports_all_errors_for_people_and_editors(folder):
 def test_check_compares_a_file_with_the_log(node, folder):
     node.run("log", "topic", "create", "latest", "--cleanup", "compact")
     append(node, "latest", [{"id": "o-1", "totl": 1}], "--key", "o-1", "--header", "ce_type=Placed")
-    (folder / "shop.sql").write_text(SHOP.format(topic="latest") + "delete from orders where cents = 0;\n-- @from latst\n")
+    (folder / "shop.sql").write_text(SHOP.format(topic="latest") + "delete from orders where total = 0;\n-- @from latst\n")
     warnings = projections(
         folder, "check", "shop.sql", "--node", f"http://127.0.0.1:{node.admin_port}", env={"VARVE_TOKEN": TOKEN}
     ).stderr
@@ -148,7 +148,7 @@ def test_new_writes_a_file_that_takes_all_events(node):
     node.run("projections", "new", "mixed", "--topic", "mixed")
     tried = node.run("projections", "try", "mixed.sql")
     assert tried.stderr == "" and tried.stdout.startswith("5 events, 0 rejected\n\n")
-    assert [row[:3] for row in rows(tried.stdout, "order_placed")] == [["o-1", "Anna", "1250"], ["o-2", "Anna", "1250"]]
+    assert [row[:3] for row in rows(tried.stdout, "order_placed")] == [["o-1", "Anna", "12.50"], ["o-2", "Anna", "12.50"]]
     assert rows(tried.stdout, "order_placed_lines") == [["o-1", "0", "pot"]]
     assert [row[2] for row in rows(tried.stdout, "page_viewed")] == ["1", "NULL"]
     assert "exists already" in node.run("projections", "new", "mixed", "--topic", "mixed", code=65).stderr
@@ -178,12 +178,12 @@ def test_try_merges_partitions_explains_rejections_and_writes_nothing(folder):
     (folder / "shop.sql").write_text(SHOP.format(topic="orders") + "-- @from future\n")
     before = contents()
     output = projections(folder, "try", "shop.sql").stdout
-    assert rows(output, "orders") == [["o-1", "0"]]
+    assert rows(output, "orders") == [["o-1", "0.00"]]
     assert (
         re.search(r"orders-1@2  Placed .*12,50", output)
         and "would stop at orders-1@2" in output
         and "1 event of type Noted" in output
     )
-    assert rows(projections(folder, "try", "shop.sql", "--first", "1").stdout, "orders") == [["o-1", "100"]]
+    assert rows(projections(folder, "try", "shop.sql", "--first", "1").stdout, "orders") == [["o-1", "1.00"]]
     assert "1 update found no row" in projections(folder, "try", "shop.sql", "--last", "1").stdout
     assert contents() == before

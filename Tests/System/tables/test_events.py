@@ -28,10 +28,10 @@ message Placed {
 WEIGHTS = """
 -- @from orders protobuf
 create table weights (
-  id integer not null, item text not null, kg real, discount integer, name text, ms integer, primary key (id, item)
+  id integer not null, item text not null, kg real, discount integer, name text, at timestamptz, primary key (id, item)
 );
 -- @on shop.Placed.v1 (id, weights.* as kg, discount optional, customer.name, at optional)
-insert into weights (id, item, kg, discount, name, ms) values (:id, :_name, :kg, :discount, :name, :at);
+insert into weights (id, item, kg, discount, name, at) values (:id, :_name, :kg, :discount, :name, :at);
 """
 
 
@@ -96,9 +96,9 @@ def test_captured_rows_have_their_column_names_wherever_reading_begins(folder):
     settings = {"grpc.listen": address, "access.tokens": principals(client={"right": "read", "topics": ["canal"]})}
     with CaptureNode(folder / "node", mysql, ["shop.*"], settings).start_streaming() as node:
         (node.folder / "prices.sql").write_text(blocks("docs/reference/signatures.md", "sql")[-1][1])
-        assert "123456789012345678" in node.run("projections", "try", "prices.sql").stdout
+        assert "1234567890123456.78" in node.run("projections", "try", "prices.sql").stdout
         node.run("projections", "new", "draft", "--topic", "canal")
-        assert "after.price decimal(2)" in (node.folder / "draft.sql").read_text()
+        assert "after.price numeric(18,2)" in (node.folder / "draft.sql").read_text()
         node.run("projections", "apply", "prices.sql")
 
         node.kill()

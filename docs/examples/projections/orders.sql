@@ -8,9 +8,9 @@
 create table orders (
   id text not null,
   customer text not null,
-  cents integer not null,
+  total numeric(12,2) not null,
   status text not null,
-  updated integer not null,
+  updated timestamptz not null,
   primary key (id)
 );
 
@@ -25,14 +25,14 @@ create table order_lines (
 create table payments (
   id text not null,
   order_id text not null,
-  cents integer not null,
+  amount numeric(12,2) not null,
   primary key (id)
 );
 create index payments_of_order on payments (order_id);
 
--- @on OrderPlaced (id text, customer.name text as customer, total decimal(2) as cents)
-insert into orders (id, customer, cents, status, updated)
-values (:id, :customer, :cents, 'placed', :_time)
+-- @on OrderPlaced (id text, customer.name text as customer, total numeric(12,2))
+insert into orders (id, customer, total, status, updated)
+values (:id, :customer, :total, 'placed', :_time)
 on conflict (id) do nothing;
 
 -- @on OrderPlaced (id text, lines[*].sku text, lines[*].quantity integer default 1)
@@ -49,15 +49,15 @@ where id = :id and status <> 'cancelled';
 update orders set status = 'cancelled', updated = :_time where id = :id;
 delete from order_lines where order_id = :id;
 
--- @on PaymentReceived from payments (id text, order.id text as order_id, amount decimal(2) as cents)
-insert into payments (id, order_id, cents) values (:id, :order_id, :cents)
+-- @on PaymentReceived from payments (id text, order.id text as order_id, amount numeric(12,2))
+insert into payments (id, order_id, amount) values (:id, :order_id, :amount)
 on conflict (id) do nothing;
 
 -- A payment may arrive before its order, so each has its own table, and a view joins them.
 create view balances as
-select o.id, o.customer, o.cents - coalesce(sum(p.cents), 0) as open_cents
+select o.id, o.customer, o.total - coalesce(sum(p.amount), 0) as unpaid
 from orders o left join payments p on p.order_id = o.id
-group by o.id, o.customer, o.cents;
+group by o.id, o.customer, o.total;
 
 -- @query of_customer (customer text)
-select id, cents, status from orders where customer = :customer order by updated desc, id;
+select id, total, status from orders where customer = :customer order by updated desc, id;

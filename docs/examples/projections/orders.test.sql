@@ -3,8 +3,8 @@
 --   "lines": [{"sku": "tea", "quantity": 2}, {"sku": "cup"}]}
 -- @given 2026-12-23T10:00:00Z OrderShipped {"id": "o-1"}
 select * from orders;
--- id  | customer | cents | status  | updated
--- o-1 | Anna     | 1250  | shipped | 1798020000000
+-- id  | customer | total | status  | updated
+-- o-1 | Anna     | 12.50 | shipped | 2026-12-23T10:00:00.000Z
 select place, sku, quantity from order_lines order by place;
 -- place | sku | quantity
 -- 0     | tea | 2
@@ -13,14 +13,14 @@ select place, sku, quantity from order_lines order by place;
 -- @test a payment may come before its order
 -- @given PaymentReceived {"id": "p-1", "order": {"id": "o-1"}, "amount": 10}
 -- @given OrderPlaced {"id": "o-1", "customer": {"name": "Anna"}, "total": 12.5, "lines": []}
-select id, open_cents from balances;
--- id  | open_cents
--- o-1 | 250
+select id, unpaid from balances;
+-- id  | unpaid
+-- o-1 | 2.50
 
 -- @given PaymentReceived {"id": "p-2", "order": {"id": "o-1"}, "amount": "2.50"}
-select id, open_cents from balances;
--- id  | open_cents
--- o-1 | 0
+select id, unpaid from balances;
+-- id  | unpaid
+-- o-1 | 0.00
 
 -- @test a cancelled order loses its lines and is not shipped
 -- @given OrderPlaced {"id": "o-1", "customer": {"name": "Anna"}, "total": 3, "lines": [{"sku": "tea"}]}

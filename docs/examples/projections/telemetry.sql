@@ -6,25 +6,25 @@
 
 create table hours (
   device text not null,
-  hour integer not null,
+  hour timestamptz not null,
   sensor text not null,
   readings integer not null,
-  lowest integer not null,
-  highest integer not null,
-  total integer not null,
+  lowest numeric(15,3) not null,
+  highest numeric(15,3) not null,
+  total numeric(15,3) not null,
   primary key (device, hour, sensor)
 );
 
 create table devices (
   device text not null,
-  seen integer not null,
+  seen timestamptz not null,
   primary key (device)
 );
 
--- Values are stored as integers, in thousandths, so that their sum is exact.
--- @on * (device text, at time, readings.* decimal(3) rounded as value)
+-- A sum of numerics is exact, unlike a sum of reals.
+-- @on * (device text, at timestamptz, readings.* numeric(15,3) rounded as value)
 insert into hours (device, hour, sensor, readings, lowest, highest, total)
-values (:device, :at / 3600000 * 3600000, :_name, 1, :value, :value, :value)
+values (:device, date_trunc('hour', :at), :_name, 1, :value, :value, :value)
 on conflict (device, hour, sensor) do update set
   readings = hours.readings + 1,
   lowest = case when excluded.lowest < hours.lowest then excluded.lowest else hours.lowest end,
@@ -32,15 +32,15 @@ on conflict (device, hour, sensor) do update set
   total = hours.total + excluded.total;
 
 -- Hours expire after 90 days. The record's time decides, so that a device with a wrong clock cannot delete its history.
--- @on * (device text, at time)
+-- @on * (device text, at timestamptz)
 insert into devices (device, seen) values (:device, :at)
 on conflict (device) do update set seen = excluded.seen where excluded.seen > devices.seen;
-delete from hours where device = :device and hour < :_time - 7776000000;
+delete from hours where device = :device and hour < :_time - interval '90 days';
 
 create view averages as
-select device, hour, sensor, cast(total as real) / readings / 1000 as average from hours;
+select device, hour, sensor, round(total / readings, 3) as average from hours;
 
--- @query day (device text, sensor text, from_time time as start)
+-- @query day (device text, sensor text, from_time timestamptz as start)
 select hour, average from averages
-where device = :device and sensor = :sensor and hour >= :start and hour < :start + 86400000
+where device = :device and sensor = :sensor and hour >= :start and hour < :start + interval '1 day'
 order by hour;

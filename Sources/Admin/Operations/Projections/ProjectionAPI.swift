@@ -158,11 +158,15 @@ extension SQLValue {
   }
 
   /// Bytes are a string in the hexadecimal notation of PostgreSQL.
-  var json: JSONValue {
-    switch self {
+  func json(as type: ColumnType?) -> JSONValue {
+    func number(orText text: String) -> JSONValue { JSONNumber(text).map { .number($0) } ?? .string(text) }
+    return switch self {
     case .null: .null
-    case .integer(let value): .integer(value)
-    case .real(let value): JSONNumber("\(value)").map { .number($0) } ?? .string("\(value)")
+    case .integer(let value):
+      type == .boolean ? .bool(value != 0) : number(orText: (type ?? .integer).plainText(of: value))
+    case .real(let value): number(orText: "\(value)")
+    case .text(let text) where type == .json:
+      (try? JSONValue(parsing: text, duplicateKeys: .keepEvery)) ?? .string(text)
     case .text(let text): .string(text)
     case .bytes(let bytes): .string("\\x" + Hex.encode(bytes.readable))
     }

@@ -14,6 +14,7 @@ import Log
 import Node
 import NodeTables
 package import Projections
+import Publishing
 import Runtime
 import Sync
 
@@ -74,7 +75,7 @@ package enum ProjectionOperations {
     "projections show", .get, "/projections/{projection}/tables", right: .describe,
     "List the tables of a projection.", example: example
   ) { request, call in
-    try await read(request.projection, call) { reader, shapes throws(DatabaseError) in
+    try await read(request.projection, call) { reader, shapes, _ throws(DatabaseError) in
       var tables: [ProjectionAPI.Table] = []
       for shape in shapes {
         tables.append(
@@ -95,7 +96,7 @@ package enum ProjectionOperations {
       throw CommandFailure.invalidCursor
     }
     let part = try await read(request.projection, call) {
-      reader, shapes throws(DatabaseError) -> (rows: [JSONValue], total: Int, columns: [String])? in
+      reader, shapes, declared throws(DatabaseError) -> (rows: [JSONValue], total: Int, columns: [String])? in
       guard let shape = shapes.first(where: { $0.name == request.table }) else { return nil }
       let total = try await reader.count(of: shape)
       let order = (shape.key.isEmpty ? shape.columns : shape.key).map(DynamicSQL.quoted).joined(
@@ -103,9 +104,13 @@ package enum ProjectionOperations {
       let found = try await reader.rows(
         dynamic: "SELECT * FROM \(DynamicSQL.quoted(shape.name)) ORDER BY \(order) LIMIT ?1 OFFSET ?2",
         [.integer(Int64(limit)), .integer(Int64(skipped))])
+      let table = declared.first { $0.name == shape.name }
       let items = found.rows.map { row in
         JSONValue.object(
-          JSONObject(zip(found.columns.names, row).map { JSONObject.Member(key: $0, value: $1.json) }))
+          JSONObject(
+            zip(found.columns.names, row).map {
+              JSONObject.Member(key: $0, value: $1.json(as: table?.column($0)?.type))
+            }))
       }
       return (items, total, shape.columns)
     }
@@ -121,17 +126,22 @@ package enum ProjectionOperations {
 
   private static func read<Output: Sendable>(
     _ name: String, _ call: NodeCall,
-    _ body: @escaping @Sendable (TableReader, [SchemaShape.Table]) async throws(DatabaseError) -> Output
+    _ body:
+      @escaping @Sendable (TableReader, [SchemaShape.Table], _ declared: [Relation])
+      async throws(DatabaseError) -> Output
   ) async throws -> Output {
     guard try Features.hasProjection(named: name) else {
-      return try await DeclaredOperations.read(name, call) { try await body($0, $1.revision.parse().shapes) }
+      return try await DeclaredOperations.read(name, call) { reader, state in
+        let declaration = try state.revision.parse()
+        return try await body(reader, declaration.shapes, declaration.schema.relations)
+      }
     }
     let projection = try Features.projection(named: name)
     return try await StoredProjections.with(call) { stored in
       let found = try await stored.models.readCurrent(projection, on: stored.loop) { reader in
         try await projection.prepare(reading: reader)
         let dynamic = try await projection.dynamicTables(reading: reader)
-        return try await body(reader, try SchemaShape(of: [projection.schema]).tables + dynamic)
+        return try await body(reader, try SchemaShape(of: [projection.schema]).tables + dynamic, [])
       }
       guard let found else {
         throw CommandFailure.notFound(

@@ -36,12 +36,13 @@ struct ChangeFilter: Hashable, Sendable {
   /// The value as JSON. Bytes are compared, because the stores distinguish strings that Swift considers equal.
   private let value: ByteBuffer
 
-  init(_ column: String, equals value: SQLValue) {
+  init(_ column: Relation.Column, equals text: String) throws(TablesError) {
+    let value = try column.value(of: text)
     var writer = JSONWriter()
-    writer.value(sql: value)
+    writer.value(sql: value, as: column.type)
     let json = writer.finish()
     // A stream keeps this for long, and the writer's buffer is much larger.
-    (self.column, self.value) = (column, ByteBuffer(copying: json.readable))
+    (self.column, self.value) = (column.name, ByteBuffer(copying: json.readable))
   }
 
   fileprivate init(_ member: JSONObject.Member) {

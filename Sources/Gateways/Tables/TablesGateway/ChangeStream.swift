@@ -60,7 +60,7 @@ final class ChangeStream: ClientStream, @unchecked Sendable {
       if name == "_from" {
         start = value
       } else if columns.contains(name), filters.count < columns.count {
-        filters.append(ChangeFilter(name, equals: try relation.column(requested: name).value(of: value)))
+        filters.append(try ChangeFilter(relation.column(requested: name), equals: value))
         selection.append(("\(name).eq", value))
       } else {
         throw TablesError.invalid(

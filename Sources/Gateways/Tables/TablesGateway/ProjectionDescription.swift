@@ -120,7 +120,7 @@ extension Operation {
         "_since", in: .query, .string(), "A past time, or positions. Only the rows that differ are returned.")
     for column in table.columns {
       for suffix in [column.name.hasPrefix("_") ? ".eq" : "", ".ne", ".lt", ".lte", ".gt", ".gte"] {
-        operation = operation.parameter(column.name + suffix, in: .query, .value(column.type))
+        operation = operation.parameter(column.name + suffix, in: .query, .argument(FieldType(column.type)))
       }
       operation = operation.parameter(
         "\(column.name).in", in: .query, .string(), "Values, separated by commas.")
@@ -176,15 +176,19 @@ extension OpenAPISchema {
     case .real: .number()
     case .text: .string()
     case .blob: .string(format: "byte")
+    case .boolean: .boolean()
+    case .timestamptz: .string(format: "date-time")
+    case .interval: .string()
+    case .numeric: .number()
+    case .json: .any
     }
   }
 
   static func argument(_ type: FieldType) -> OpenAPISchema {
     switch type {
-    case .boolean: .boolean()
-    case .decimal: .string(format: "decimal")
-    case .time: .string(format: "date-time")
+    case .numeric: .string(format: "decimal")
     case .date: .string(format: "date")
+    case .json: .string()
     default: .value(type.columnType)
     }
   }
@@ -202,7 +206,7 @@ extension OpenAPISchema {
 extension Relation.Column {
   fileprivate var json: JSONValue {
     [
-      "name": .string(name), "type": .string(type.rawValue), "nullable": .bool(isNullable),
+      "name": .string(name), "type": .string(type.description), "nullable": .bool(isNullable),
       "summary": .string(summary),
     ]
   }

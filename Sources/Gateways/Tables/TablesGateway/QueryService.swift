@@ -146,7 +146,7 @@ public final class QueryService: Sendable {
     guard let page = try await rows(request, of: name, for: client, unless: { _, _ in false })?.bytes else {
       preconditionFailure("a request without a condition has a result")
     }
-    return try JSONValue(parsing: page.readable)
+    return try JSONValue(parsing: page.readable, duplicateKeys: .keepEvery)
   }
 
   /// Returns nil without running a query if the client has the result for the version of the tables.
@@ -387,15 +387,15 @@ public final class QueryService: Sendable {
       values["_caller"] = projection.client.name.map { .text($0) }
     case .sql(let text, let arguments):
       try projection.requireRight(to: request)
-      var parameters: [Relation.Column] = []
-      for argument in arguments.members {
-        let (parameter, value) = try Self.parameter(argument)
-        guard values.updateValue(value, forKey: argument.key) == nil else {
-          throw TablesError.invalid("a parameter of a query can be given only once")
-        }
-        parameters.append(parameter)
+      let parameters = arguments.members.map(Self.parameter)
+      guard Set(parameters.map(\.name)).count == parameters.count else {
+        throw TablesError.invalid("a parameter of a query can be given only once")
       }
       statement = try await check(text, parameters, against: projection.relationsForSQL)
+      for parameter in statement.parameters {
+        guard let argument = arguments[parameter.name], argument != .null else { continue }
+        values[parameter.name] = try parameter.value(of: argument.string ?? argument.text())
+      }
     }
     return Plan(
       statement: statement, values: statement.parameters.map { values[$0.name] ?? .null },
@@ -435,22 +435,16 @@ public final class QueryService: Sendable {
     )
   }
 
-  /// A parameter of a client's SQL has the type of its JSON value.
-  private static func parameter(_ argument: JSONObject.Member) throws(TablesError) -> (
-    Relation.Column, SQLValue
-  ) {
-    let (type, text): (ColumnType, String)
-    switch argument.value {
-    case .null: return (Relation.Column(argument.key, .text, isNullable: true), .null)
-    case .string(let string): (type, text) = (.text, string)
-    case .bool(let flag): (type, text) = (.integer, flag ? "1" : "0")
-    case .number(let number): (type, text) = (number.decimal.isIntegerLiteral ? .integer : .real, number.text)
-    case .array, .object:
-      throw .invalid(
-        "the parameter \(Quoting.quoted(argument.key)) must be a string, a number, a Boolean or null")
-    }
-    let column = Relation.Column(argument.key, type)
-    return (column, try column.value(of: text))
+  /// A parameter of a client's SQL has the type of its JSON value, unless the statement casts the parameter.
+  private static func parameter(_ argument: JSONObject.Member) -> Relation.Column {
+    let type: ColumnType =
+      switch argument.value {
+      case .null, .string: .text
+      case .bool: .boolean
+      case .number(let number): number.decimal.isIntegerLiteral ? .integer : .real
+      case .array, .object: .json
+      }
+    return Relation.Column(argument.key, type, isNullable: argument.value == .null)
   }
 
   /// Runs work that would delay an event loop.
@@ -464,7 +458,9 @@ public final class QueryService: Sendable {
     async throws -> CheckedStatement
   {
     try await compute {
-      do throws(SourceError) { return try SQLChecker(relations).query(sql, parameters: parameters) } catch {
+      do throws(SourceError) {
+        return try SQLChecker(relations).query(sql, parameters: parameters, castsDeclareParameters: true)
+      } catch {
         let lines = sql.utf8.prefix(max(error.offset, 0)).split(
           separator: 0x0a, omittingEmptySubsequences: false)
         let column = lines.last.map { String(decoding: $0, as: UTF8.self).count } ?? 0

@@ -101,10 +101,11 @@ struct RowEncoder {
     writer.beginObject()
     for index in columns.indices {
       writer.key(columns[index].name)
-      if request.quotesIntegers, case .integer(let number) = row[index] {
-        writer.quotedInteger(number)
+      let type = columns[index].type
+      if request.quotesIntegers, type.isNumber, case .integer(let number) = row[index] {
+        writer.string(type.plainText(of: number))
       } else {
-        writer.value(sql: row[index])
+        writer.value(sql: row[index], as: type)
       }
     }
     writer.endObject()
@@ -117,7 +118,7 @@ struct RowEncoder {
     let quote = UInt8(ascii: "\"")
     for index in columns.indices {
       if index > 0 { output.append(",") }
-      guard let text = row[index].plainText else { continue }
+      guard let text = columns[index].type.plainText(of: row[index]) else { continue }
       guard text.isEmpty || text.utf8.contains(where: { $0 == quote || $0 == UInt8(ascii: ",") || $0 < 0x20 })
       else {
         output.append(text)
@@ -140,17 +141,6 @@ extension SQLValue {
     case .text(let text): text.utf8.count
     case .bytes(let bytes): bytes.count
     case .null, .integer, .real: 0
-    }
-  }
-
-  /// The form in filters, cursors and CSV; nil for NULL.
-  var plainText: String? {
-    switch self {
-    case .null: nil
-    case .integer(let number): String(number)
-    case .real(let number): String(number == 0 ? 0 : number)
-    case .text(let text): text
-    case .bytes(let bytes): Base64.standard.encode(bytes.readable)
     }
   }
 }

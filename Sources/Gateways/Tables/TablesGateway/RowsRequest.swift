@@ -110,7 +110,7 @@ public struct RowsRequest: Sendable {
       after += positions
       return .positions(Dictionary(positions.map { ($0.partition, $0.next) }, uniquingKeysWith: max))
     }
-    guard case .integer(let time)? = try? FieldType.time.value(of: text) else {
+    guard case .integer(let time)? = try? FieldType.timestamptz.value(of: text) else {
       throw .invalid("\(name) must be a time such as 2026-12-01T00:00Z, or a position such as orders-0@12")
     }
     return .time(time)
@@ -148,8 +148,8 @@ extension Relation.Column {
   func value(of text: String) throws(TablesError) -> SQLValue {
     do { return try FieldType(type).value(of: text) } catch {
       throw .invalid(
-        "\(name) has the type \(type.rawValue), and \(Quoting.quoted(text)) is not such a value",
-        hint: error.hint)
+        "\(name) has the type \(type), and \(Quoting.quoted(text)) is not such a value",
+        hint: "write \(FieldType(type).accepted)")
     }
   }
 }

@@ -161,7 +161,8 @@ public struct Selection: Sendable {
 
 /// The way in which a page finds its first row.
 ///
-/// A cursor is a checksum and a JSON array in base64. It needs no signature, because its values are only compared like filters.
+/// A cursor is a checksum and a JSON array of stored values, in base64. It needs no signature, because its values are only compared
+/// like filters.
 enum Paging: Equatable, Sendable {
   /// By the values that the previous row has in these columns of the query. A cursor is valid only in the same scope.
   case keyed(columns: [Int], scope: String)
@@ -194,7 +195,8 @@ enum Paging: Equatable, Sendable {
       case .counted(let first): ([.integer(Int64(first + count))], "")
       }
     let payload = ByteBuffer(
-      JSONValue.array(values.map { $0.plainText.map(JSONValue.string) ?? .null }).text())
+      JSONValue.array(values.map { ColumnType.integer.plainText(of: $0).map(JSONValue.string) ?? .null })
+        .text())
     var cursor = Self.checksum(of: payload, scope)
     cursor.append(payload)
     return Base64.url.encode(cursor.readable)
@@ -211,7 +213,8 @@ enum Paging: Equatable, Sendable {
     else { throw invalid }
     return try zip(items, columns).map { item, column throws(TablesError) in
       guard let text = item.string else { return .null }
-      return try column.value(of: text)
+      let isInteger = !column.type.hasLength && column.type != .real
+      return try (isInteger ? Relation.Column(column.name, .integer) : column).value(of: text)
     }
   }
 

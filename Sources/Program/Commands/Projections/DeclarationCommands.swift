@@ -252,9 +252,9 @@ struct ProjectionTryCommand: DataCommand {
     if rows.isEmpty { return }
     var text = TextTable(
       table.columns.map {
-        $0.type == .integer || $0.type == .real ? .number($0.name.uppercased()) : .text($0.name.uppercased())
+        $0.type.isNumber ? .number($0.name.uppercased()) : .text($0.name.uppercased())
       })
-    for row in rows { text.append(row.map(\.cell)) }
+    for row in rows { text.append(zip(row, table.columns).map { $0.cell(as: $1.type) }) }
     try console.print(text)
     if rows.count < count { try console.print("…") }
   }

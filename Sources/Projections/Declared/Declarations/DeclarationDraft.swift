@@ -13,7 +13,7 @@ public struct DeclarationDraft {
     var type = ColumnType.integer
 
     var definition: String {
-      "\(name) \((field?.type.columnType ?? type).rawValue)\(field?.isOptional == true ? "" : " not null")"
+      "\(name) \(field?.type.columnType ?? type)\(field?.isOptional == true ? "" : " not null")"
     }
     var parameter: String { ":" + (field?.name ?? value) }
   }
@@ -94,7 +94,10 @@ public struct DeclarationDraft {
       if let array { arrays[array, default: []].append(column) } else { columns.append(column) }
     }
     let (key, comment) = key(among: columns)
-    let values = columns.filter { $0.name != key[0].name } + [Column(name: "event_time", value: "_time")]
+    let values =
+      columns.filter { $0.name != key[0].name } + [
+        Column(name: "event_time", value: "_time", type: .timestamptz)
+      ]
     let (table, events) = (
       tables.make(from: title, suffix: "events"), type.name.map(EventSelector.quoted) ?? "*"
     )
@@ -127,7 +130,9 @@ public struct DeclarationDraft {
         [Column(name: "record_key", value: "_key", type: .text)], "The latest event of each record key."
       )
     }
-    if let id = columns.first(where: { $0.field?.path.description == "id" && $0.field?.isRequired == true }) {
+    if let id = columns.first(where: { $0.field?.path.description == "id" && $0.field?.isRequired == true }),
+      id.field?.type != .json
+    {
       return ([id], "The latest event of each id.")
     }
     let position = [
@@ -141,10 +146,7 @@ public struct DeclarationDraft {
   }
 
   private static func create(_ table: String, _ key: [Column], _ values: [Column]) -> String {
-    let lines = (key + values).map { column in
-      guard case .decimal(let scale, _)? = column.field?.type else { return "  \(column.definition),\n" }
-      return "  \(column.definition), -- the value times 1\(String(repeating: "0", count: scale))\n"
-    }
+    let lines = (key + values).map { "  \($0.definition),\n" }
     return
       "create table \(table) (\n\(lines.joined())  primary key (\(key.map(\.name).joined(separator: ", ")))\n);"
   }

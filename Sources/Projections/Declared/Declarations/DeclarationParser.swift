@@ -365,6 +365,9 @@ struct DeclarationParser {
           "there is no column \(word.text) in \(table.name)",
           hint: suggestion(for: word.text, among: table.columns.map(\.name)))
       }
+      if table.column(column)?.type == .json {
+        throw word.error("changes cannot be filtered by a json column")
+      }
       if !(table.key + filters).contains(column) { filters.append(column) }
       hasMore = arguments.take(",")
     }

@@ -16,7 +16,7 @@ extension TestFile.Event {
     var time = (earlier.last?.record.timestamp ?? 0) + 1000
     if arguments.keyword.first?.isNumber == true && arguments.keyword.contains(":") {
       let word = try arguments.word("a time")
-      guard case .integer(let given)? = try? FieldType.time.value(of: word.text) else {
+      guard case .integer(let given)? = try? FieldType.timestamptz.value(of: word.text) else {
         throw word.error("the time is not valid", hint: "write it with its zone: 2026-12-23T10:00:00Z")
       }
       time = given

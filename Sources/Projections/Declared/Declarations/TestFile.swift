@@ -170,7 +170,8 @@ extension TestFile.Query {
 
   fileprivate func table(of rows: [[SQLValue]]) -> ExpectedRows {
     ExpectedRows(
-      ([statement.columns.map { SQLValue.text($0.name) }] + rows).map { $0.map(\.cell) }, isOrdered: isOrdered
+      [statement.columns.map { SQLValue.text($0.name).cell(as: .text) }]
+        + rows.map { zip($0, statement.columns).map { $0.cell(as: $1.type) } }, isOrdered: isOrdered
     )
   }
 
@@ -205,10 +206,10 @@ private struct ExpectedRows: Equatable {
 
 extension SQLValue {
   /// The value in a row of a test file. A string is quoted if it could be mistaken for NULL, a separator or a directive.
-  public var cell: String {
+  public func cell(as type: ColumnType) -> String {
     switch self {
     case .null: return "NULL"
-    case .integer(let value): return "\(value)"
+    case .integer(let value): return type.plainText(of: value)
     case .real(let value): return "\(value)"
     case .bytes(let bytes): return "\\x" + Hex.encode(bytes.readable)
     case .text(let text):

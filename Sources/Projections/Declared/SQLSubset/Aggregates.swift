@@ -2,7 +2,9 @@ import Database
 
 // Aggregates and window functions.
 extension Translator {
-  static let aggregates: Set = ["count", "min", "max", "sum", "avg", "group_concat"]
+  static let aggregates: Set = [
+    "count", "min", "max", "sum", "avg", "group_concat", "bool_and", "bool_or", "json_agg",
+  ]
   static let windowFunctions: Set = [
     "row_number", "rank", "dense_rank", "ntile", "lag", "lead", "first_value", "last_value",
   ]
@@ -61,6 +63,26 @@ extension Translator {
     guard let value = values.first, name != "count" else {
       return Value(call(values.first?.sql ?? "*"), .integer, of: [])
     }
+    func part(_ name: String, of value: Value) throws(SourceError) -> Value {
+      try summary(name, [value], suffix, at: node)
+    }
+    switch (name, value.type) {
+    case ("bool_and", _), ("bool_or", _):
+      return try part(
+        name == "bool_and" ? "min" : "max",
+        of: value.require(.boolean, as: "the argument of \(name)", at: node))
+    case ("sum", .boolean?): return try part(name, of: value.retyped(.integer))
+    case ("sum", .numeric?), ("sum", .interval?):
+      return try part(name, of: value.retyped(.integer)).retyped(
+        value.type?.scale.map(ColumnType.wideNumeric) ?? .interval)
+    case ("avg", .numeric?), ("avg", .interval?):
+      try charge(4 * value.weight, at: node)
+      return try arithmetic(part("sum", of: value), "/", part("count", of: value), at: node)
+    case ("json_agg", _):
+      let elements = try part("group_concat", of: Value(jsonElement(value, at: node), .text, of: []))
+      return Value(joining: ["'['", elements.sql, "']'"], .json, of: [])
+    default: break
+    }
     if name == "min" || name == "max" {
       guard value.type == .blob else { return Value(call(value.sql), value.type, isNullable: false) }
       // PostgreSQL has no min and max of bytea before version 18.
@@ -87,8 +109,8 @@ extension Translator {
       ? try text(value, at: node) : try value.require(.real, as: "the argument of \(name)", at: node)
     guard !mustBeDeterministic else {
       throw node.error(
-        "\(name == "sum" ? "sum of reals" : name) is not allowed in a handler, because its result depends on the order of the rows",
-        hint: "compute it in a view or a query, or add up integers")
+        "\(name == "sum" ? "sum of reals" : node.token.excerpt) is not allowed in a handler, because its result depends on the order of the rows",
+        hint: "compute it in a view or a query, or add up integers or numerics")
     }
     guard name == "group_concat" else { return checkedReal(call(operand.sql)) }
     let separator = values.count == 2 ? values[1] : Value(text: ",")
@@ -116,7 +138,7 @@ extension Translator {
       let count = try constantInteger(first, in: 1...1_000_000, as: "the number of groups", at: node)
       return Value(call(["\(count)"]).typed(.integer), .integer, of: [])
     }
-    let results = try Value.unify([first] + values.dropFirst(2), at: node)
+    let results = try unify([first] + values.dropFirst(2), at: node)
     var arguments = results.map(\.sql)
     if values.count > 1 {
       arguments.insert(

@@ -3,15 +3,26 @@ import Database
 // PostgreSQL raises an error when a result is out of range. SQLite continues with a real instead of an integer, and with infinity or
 // zero instead of a real. Here both are made to raise the error, or both to return NULL.
 extension Translator {
+  private static let quotientScale = 6
+
   func arithmetic(_ left: Value, _ symbol: String, _ right: Value, at node: SyntaxNode) throws(SourceError)
     -> Value
   {
-    for value in [left, right] where value.type != .integer && value.type != .real {
+    let types = [left.type, right.type]
+    if types.contains(.timestamptz) || types.contains(.interval) {
+      return try timeArithmetic(left, symbol, right, at: node)
+    }
+    if left.type == .boolean { return try arithmetic(left.retyped(.integer), symbol, right, at: node) }
+    if right.type == .boolean { return try arithmetic(left, symbol, right.retyped(.integer), at: node) }
+    for value in [left, right] where value.type?.isNumber != true {
       throw node.error(
-        "\(symbol) needs numbers, not \(value.type?.rawValue ?? "null")",
+        "\(symbol) needs numbers, not \(value.type?.description ?? "null")",
         hint: value.type == .text && symbol == "+" ? "text is joined with ||" : nil)
     }
-    let values = try Value.unify([left, right], at: node)
+    if try Value.commonType(of: [left, right], at: node)?.scale != nil {
+      return try numerics(left.exact, symbol, right.exact, at: node)
+    }
+    let values = try unify([left, right], at: node)
     let divides = symbol == "/" || symbol == "%"
     if divides, right.constant == .integer(0) || right.constant == .real(0) {
       throw node.error("division by zero")
@@ -20,10 +31,33 @@ extension Translator {
       return try fold(Int128(a), symbol, Int128(b), at: node)
     }
     guard values[0].type == .integer || symbol != "%" else { throw node.error("% needs integers, not real") }
-    let (a, b) = (
-      values[0].constant != nil && right.constant == nil ? values[0] : unfoldable(values[0]),
-      right.constant != nil ? values[1] : unfoldable(values[1])
-    )
+    return apply(values[0], symbol, values[1])
+  }
+
+  /// Computes with the stored integers. A quotient is cut off and not rounded, so that rounding it afterwards is exact.
+  private func numerics(_ left: Value, _ symbol: String, _ right: Value, at node: SyntaxNode)
+    throws(SourceError) -> Value
+  {
+    let (a, b) = (left.exactScale ?? 0, right.exactScale ?? 0)
+    let scale = symbol == "*" ? a + b : max(a, symbol == "/" ? Self.quotientScale : b)
+    let scales = symbol == "*" ? [a, b] : symbol == "/" ? [scale + b, b] : [scale, scale]
+    guard max(scale, scales[0]) <= ColumnType.precisionMaximum else {
+      throw node.error(
+        "the range of a numeric ends at \(ColumnType.precisionMaximum) decimals",
+        hint: "round an operand first")
+    }
+    let operands = try zip([left, right], scales).map { pair throws(SourceError) in
+      try require(pair.0, .wideNumeric(scale: pair.1), at: node).retyped(.integer)
+    }
+    return try arithmetic(operands[0], symbol, operands[1], at: node).retyped(.wideNumeric(scale: scale))
+  }
+
+  /// Computes with two integers or two reals.
+  func apply(_ left: Value, _ symbol: String, _ right: Value) -> Value {
+    onlyCompares = false
+    let divides = symbol == "/" || symbol == "%"
+    let a = left.constant != nil && right.constant == nil ? left : unfoldable(left)
+    let b = right.constant != nil ? right : unfoldable(right)
     var result = a.type == .integer ? integers(a, symbol, b) : reals(a, symbol, b)
     result.isVariable = true
     fallibleCount += 1
@@ -126,7 +160,7 @@ extension Translator {
       "(CASE WHEN \(size) < \(Value(real: low).sql) THEN 0.0 WHEN \(size) < \(Value(real: high).sql) THEN \(value.sql) END)"
   }
 
-  private var hasOwnFunctions: Bool { purpose == .query || purpose == .handler }
+  var hasOwnFunctions: Bool { purpose == .query || purpose == .handler }
 
   /// An expression for which SQLite itself raises "integer overflow".
   private static let overflow: SQL = "abs(-9223372036854775808)"

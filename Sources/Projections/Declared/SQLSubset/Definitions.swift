@@ -89,6 +89,15 @@ extension SQLChecker {
       table.columns[index].isNullable = false
     }
 
+    for column in table.columns {
+      guard case .numeric(let precision, _) = column.type else { continue }
+      let (name, largest) = (
+        SQL(name: "check \(checks.count + 1) (\(column.name.prefix(30)) fits \(column.type))"),
+        ColumnType.powerOfTen(precision) - 1
+      )
+      checks.append("CONSTRAINT \(name) CHECK (\(SQL(name: column.name)) BETWEEN \(-largest) AND \(largest))")
+    }
+
     var parts = table.columns.map { column -> SQL in
       let value: SQL = defaults[column.name].map { " DEFAULT (\($0))" } ?? ""
       return "\(SQL(name: column.name)) \(column.type.sql)\(column.isNullable ? "" : " NOT NULL")\(value)"
@@ -113,7 +122,7 @@ extension SQLChecker {
     let name = SQL(name: table.nameOfKey(number))
     let constraint: SQL =
       "CONSTRAINT \(name) \(number == 0 ? "PRIMARY KEY" : "UNIQUE") (\(key.map(SQL.init(name:))))"
-    let columns = table.columns.filter { key.contains($0.name) && $0.hasLength }
+    let columns = table.columns.filter { key.contains($0.name) && $0.type.hasLength }
     guard !columns.isEmpty else { return [constraint] }
     return [constraint, lengthLimit(of: number == 0 ? "the primary key" : "unique key \(number)", columns)]
   }
@@ -167,7 +176,7 @@ extension SQLChecker {
       "CREATE \(isUnique ? "UNIQUE " : "")INDEX \(SQL(name: name)) ON \(SQL(name: table.name)) (\(terms))\(filter)",
       at: node)
     var createTable: DialectSQL?
-    let long = columns.filter(\.hasLength)
+    let long = columns.filter(\.type.hasLength)
     if let known = details[table.name],
       !known.limitedKeys.contains(where: Set(long.map(\.name)).isSubset(of:))
     {
@@ -225,7 +234,12 @@ extension SQLChecker {
     guard names.count <= keyColumnsMaximum else {
       throw node.error("a key or an index can have at most \(keyColumnsMaximum) columns")
     }
-    return try table.columns(names, at: node)
+    let columns = try table.columns(names, at: node)
+    guard !columns.contains(where: { $0.type == .json }) else {
+      throw node.error(
+        "a key or an index cannot have a json column", hint: "give the member a column of its own")
+    }
+    return columns
   }
 
   private func newRelation(_ node: SyntaxNode) throws(SourceError) -> String {
@@ -276,8 +290,4 @@ extension Relation {
   fileprivate func qualified(_ columns: [String]) -> String {
     columns.map { "\(name).\($0)" }.joined(separator: ", ")
   }
-}
-
-extension Relation.Column {
-  fileprivate var hasLength: Bool { type == .text || type == .blob }
 }

@@ -259,9 +259,12 @@ extension Translator {
 
   private func addRecursion(_ union: SyntaxNode, to table: CommonTable) throws(SourceError) {
     let first = table.query
-    let types = first.values.map(\.type)
+    let types = first.values.map { $0.type?.scale.map(ColumnType.wideNumeric) ?? $0.type }
     table.query.isUnique = { _ in false }
-    for index in types.indices { table.query.columns[index].value.isNullable = true }
+    for index in types.indices {
+      table.query.columns[index].value.isNullable = true
+      table.query.columns[index].value.type = types[index]
+    }
     let step = try query(union.child("rarg"), in: nil, types: types)
     guard table.uses == 1, step.isSimple, !step.summarizes, !Self.hasOuterClauses(union) else {
       throw union.error(

@@ -12,13 +12,18 @@ extension Translator {
     "count": 1...1, "min": 1...1, "max": 1...1, "sum": 1...1, "avg": 1...1, "group_concat": 1...2,
     "row_number": 0...0, "rank": 0...0, "dense_rank": 0...0, "ntile": 1...1, "lag": 1...3, "lead": 1...3,
     "first_value": 1...1,
-    "last_value": 1...1,
+    "last_value": 1...1, "bool_and": 1...1, "bool_or": 1...1, "json_agg": 1...1,
+    "trunc": 1...1, "sqrt": 1...1, "ln": 1...1, "sin": 1...1, "cos": 1...1, "asin": 1...1, "acos": 1...1,
+    "atan": 1...1, "radians": 1...1,
+    "date_trunc": 2...2, "date_bin": 3...3, "extract": 2...2, "to_char": 2...2, "to_timestamp": 1...1,
+    "split_part": 3...3, "starts_with": 2...2, "left": 2...2, "right": 2...2,
+    "to_json": 1...1, "json_build_object": 0...100, "json_build_array": 0...100,
   ]
 
   private static let synonyms = [
     "btrim": "trim", "substring": "substr", "strpos": "instr", "position": "instr", "char_length": "length",
     "ceiling": "ceil",
-    "string_agg": "group_concat",
+    "string_agg": "group_concat", "date_part": "extract",
   ]
 
   func call(_ node: SyntaxNode) throws(SourceError) -> Value {
@@ -49,7 +54,14 @@ extension Translator {
     }
     switch name {
     case "ifnull": return try coalesce(values, at: node)
-    case "abs", "sign", "floor", "ceil", "round": return try numeric(name, values, at: node)
+    case "abs", "sign", "floor", "ceil", "trunc", "round": return try numeric(name, values, at: node)
+    case "sqrt", "ln", "sin", "cos", "asin", "acos", "atan", "radians":
+      return try realFunction(
+        name, values[0].require(.real, as: "the argument of \(name)", at: node), at: node)
+    case "date_trunc", "date_bin", "extract", "to_char", "to_timestamp":
+      return try timeFunction(name, values, at: node)
+    case "split_part", "starts_with", "left", "right": return try textFunction(name, values, at: node)
+    case "to_json", "json_build_object", "json_build_array": return try jsonFunction(name, values, at: node)
     case "length":
       let sql = SQL.call(name, [try argument(0, values[0].type == .blob ? .blob : .text)])
       return Value(sql.typed(.integer), .integer, of: values)
@@ -87,10 +99,8 @@ extension Translator {
       var arguments = [try argument(0, .text)]
       if values.count == 2 {
         // The time is the product of both lengths, and PostgreSQL cannot be interrupted within a function.
-        guard case .text(let characters)? = values[1].constant, characters.utf8.count <= 64 else {
-          throw nodes[1].error("the characters to trim must be constant text of at most 64 bytes")
-        }
-        arguments.append(values[1].sql)
+        arguments.append(
+          Value(text: try constantText(values[1], as: "the characters to trim", at: nodes[1])).sql)
       }
       return Value(.call(name, postgres: name == "trim" ? "btrim" : name, arguments), .text, of: values)
     }
@@ -99,19 +109,19 @@ extension Translator {
   func unknownFunction(_ name: String, at node: SyntaxNode) -> SourceError {
     let hint: String
     switch name {
-    case "now", "date", "time", "datetime", "strftime", "unixepoch", "julianday", "date_trunc", "extract",
-      "to_timestamp",
+    case "now", "date", "time", "datetime", "strftime", "unixepoch", "julianday",
       "clock_timestamp", "current_date", "current_time", "current_timestamp", "localtime", "localtimestamp":
       hint =
         purpose == .query
-        ? "times are milliseconds since 1970; pass the current time as a parameter"
-        : "a replay must give the same rows: use the event's time, :_time, or `_time date as day` in the signature"
+        ? "use date_trunc, extract or to_char, and pass the current time as a parameter"
+        : "a replay must give the same rows: use the event's time, :_time, with date_trunc, extract or to_char"
     case "random", "randomblob", "gen_random_uuid", "uuid":
       hint = "a replay must give the same rows: use a field of the event, or :_id"
     case "iif", "if": hint = "write case when ... then ... else ... end"
     case "concat", "printf", "format": hint = "text is joined with ||"
     case "user": hint = "user is a key word; a column of that name is written \"user\""
-    case _ where name.hasPrefix("json"): hint = "name the field by its path in the signature"
+    case _ where name.hasPrefix("json"):
+      hint = "read a member by its path in the signature, and write JSON with json_build_object or json_agg"
     default:
       let nearest = NameSuggestions.nearest(
         to: name, among: Self.functions.keys.sorted() + ["coalesce", "nullif", "greatest", "least"])
@@ -120,9 +130,33 @@ extension Translator {
     return node.error("the function \(name.prefix(100)) is not available", hint: hint)
   }
 
+  private func realFunction(_ name: String, _ value: Value, at node: SyntaxNode) throws(SourceError) -> Value
+  {
+    if name == "radians" { return try arithmetic(value, "*", Value(real: .pi / 180), at: node) }
+    guard name == "sqrt" || !mustBeDeterministic else {
+      throw node.error(
+        "\(name) is allowed only in queries and views, because its last digit can differ between machines")
+    }
+    let domains: [String: SQL] = [
+      "sqrt": ">= 0", "ln": "> 0", "asin": "BETWEEN -1 AND 1", "acos": "BETWEEN -1 AND 1",
+    ]
+    let call = SQL.call(name, [value.sql])
+    guard let domain = domains[name] else { return Value(call, .real, of: [value]) }
+    return Value(call, .real, if: "\(try repeating(value, times: 3, at: node)) \(domain)")
+  }
+
   private func numeric(_ name: String, _ values: [Value], at node: SyntaxNode) throws(SourceError) -> Value {
+    let digits =
+      values.count == 2 ? try constantInteger(values[1], in: 0...15, as: "the number of digits", at: node) : 0
+    if values[0].type?.scale != nil {
+      guard name == "abs" || name == "sign" else {
+        return try rounded(values[0], by: name, to: Int(digits), at: node)
+      }
+      return try numeric(name, [values[0].retyped(.integer)], at: node).retyped(
+        name == "abs" ? values[0].type : .integer)
+    }
     let real = try values[0].require(.real, as: "argument 1 of \(name)", at: node)
-    let number = values[0].type == .integer ? values[0] : real
+    let number = values[0].converted(to: .integer) ?? real
     func apply(_ name: String, _ value: Value) -> Value {
       Value(.call(name, [value.sql]), value.type, isNullable: value.isNullable)
     }
@@ -136,9 +170,6 @@ extension Translator {
       fallibleCount += 1
       return apply(name, unfoldable(number))
     case "round":
-      let digits =
-        values.count == 2
-        ? try constantInteger(values[1], in: 0...15, as: "the number of digits", at: node) : 0
       guard number.type == .real else { return number }
       // The databases' own functions round halves differently, so both get the same formula.
       let scale = Value(real: (0..<digits).reduce(1) { product, _ in product * 10 })
@@ -152,20 +183,27 @@ extension Translator {
   func constantInteger(_ value: Value, in range: ClosedRange<Int64>, as role: String, at node: SyntaxNode)
     throws(SourceError) -> Int64
   {
-    if case .integer(let number)? = value.constant, range.contains(number) { return number }
+    if case .integer(let number)? = value.constant, value.type == .integer, range.contains(number) {
+      return number
+    }
     throw node.error("\(role) must be a constant from \(range.lowerBound) to \(range.upperBound)")
+  }
+
+  func constantText(_ value: Value, as role: String, at node: SyntaxNode) throws(SourceError) -> String {
+    if case .text(let text)? = value.constant, text.utf8.count <= 64 { return text }
+    throw node.error("\(role) must be constant text of at most 64 bytes")
   }
 
   func coalesce(_ arguments: [Value], at node: SyntaxNode) throws(SourceError) -> Value {
     guard (2...100).contains(arguments.count) else { throw node.error("coalesce takes 2 to 100 arguments") }
-    let values = try Value.unify(arguments, at: node)
+    let values = try unify(arguments, at: node)
     return Value(
       "coalesce(\(values.map(\.sql)))", values[0].type, isNullable: values.allSatisfy(\.isNullable))
   }
 
   /// Translates `greatest` and `least`, which ignore NULL. SQLite's `max` and `min` do not.
   func extreme(_ node: SyntaxNode) throws(SourceError) -> Value {
-    let values = try Value.unify(expressions(node.list("args")), at: node)
+    let values = try unify(expressions(node.list("args")), at: node)
     guard (2...16).contains(values.count) else {
       throw node.error("\(node.token.text) takes 2 to 16 arguments")
     }

@@ -34,30 +34,28 @@ struct Query {
       return NamedValue(name: column.name, value: value)
     }
   }
-
-  /// Applies the implicit conversions that are possible.
-  func converted(to types: [ColumnType?]) -> Query {
-    guard values.map(\.type) != types else { return self }
-    let columns = references(through: "q").converted(to: types)
-    // Different integers can become the same real.
-    return Query(sql: "SELECT \(columns.list) FROM (\(sql)) AS q", columns: columns) { given in
-      isUnique(given.filter { values[$0].type == types[$0] })
-    }
-  }
 }
 
 extension [NamedValue] {
   fileprivate var list: [SQL] { map { "\($0.value.sql) AS \(SQL(name: $0.name))" } }
-
-  fileprivate func converted(to types: [ColumnType?]) -> [NamedValue] {
-    guard types.count == count else { return self }
-    return zip(self, types).map {
-      NamedValue(name: $0.name, value: $1.flatMap($0.value.converted) ?? $0.value)
-    }
-  }
 }
 
 extension Translator {
+  /// Applies implicit conversions to the columns of a query.
+  func convert(_ query: Query, to types: [ColumnType?], at node: SyntaxNode) throws(SourceError) -> Query {
+    let values = query.values
+    guard values.map(\.type) != types else { return query }
+    var columns = query.references(through: "q")
+    for case (let index, let type?) in types.enumerated() {
+      columns[index].value = try require(
+        values[index].constant == nil ? columns[index].value : values[index], type, at: node)
+    }
+    // Different integers can become the same real.
+    return Query(sql: "SELECT \(columns.list) FROM (\(query.sql)) AS q", columns: columns) { given in
+      query.isUnique(given.filter { values[$0].type == types[$0] })
+    }
+  }
+
   /// - Parameter types: the types to which the columns of a plain select are converted, where that is possible.
   func query(_ node: SyntaxNode, in outer: Scope?, types: [ColumnType?] = []) throws(SourceError) -> Query {
     guard node.kind == "SelectStmt" || node.kind.isEmpty else { throw node.error("expected a select") }
@@ -101,7 +99,10 @@ extension Translator {
     tail += try group(node)
     (scope.ungrouped, scope.windows) = ([], node.list("windowClause"))
     (scope.allowsAggregates, scope.allowsWindows) = (true, true)
-    let columns = try outputs(node).converted(to: types)
+    var columns = try outputs(node)
+    for case (let index, let type?) in types.enumerated() where types.count == columns.count {
+      columns[index].value = convert(columns[index].value, to: type) ?? columns[index].value
+    }
     // SQLite decides by the select list whether a select is an aggregate.
     scope.allowsAggregates = scope.hasAggregates || !scope.groups.isEmpty
     if let having = node["havingClause"] {
@@ -311,7 +312,7 @@ extension Translator {
       throw node.at("values").error("there are too many values")
     }
     let table = try rows[0].indices.map { index throws(SourceError) in
-      try Value.unify(rows.map { $0[index] }, at: node)
+      try unify(rows.map { $0[index] }, at: node)
     }
     let columns = table.enumerated().map { NamedValue(name: "column\($0 + 1)", value: Self.merged($1)) }
     // SQLite names a column of `values` after the column that it refers to, if any.
@@ -344,7 +345,9 @@ extension Translator {
     let types = try zip(sides[0].values, sides[1].values).map { pair throws(SourceError) in
       try Value.commonType(of: [pair.0, pair.1], at: place)
     }
-    sides = sides.map { $0.converted(to: types) }
+    sides = try planned(if: name != "union") { () throws(SourceError) in
+      try [convert(sides[0], to: types, at: place), convert(sides[1], to: types, at: place)]
+    }
     // SQLite has no parentheses around operands, and applies all set operations from left to right.
     let isChain = !Self.hasOuterClauses(first)
     let left = isChain ? SQL(sqlite: sides[0].sql, postgres: "(\(sides[0].sql))") : sides[0].nested

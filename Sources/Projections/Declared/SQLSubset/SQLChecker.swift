@@ -27,11 +27,15 @@ public struct SQLChecker: Sendable {
   public init(_ relations: [Relation] = []) { self.relations = relations }
 
   /// Checks a `select`, which may use any of `parameters`.
-  public func query(_ text: String, parameters: [Relation.Column] = []) throws(SourceError)
+  ///
+  /// - Parameter castsDeclareParameters: lets `:at::timestamptz` change the type of a parameter, for a caller that can convert its values.
+  public func query(_ text: String, parameters: [Relation.Column] = [], castsDeclareParameters: Bool = false)
+    throws(SourceError)
     -> CheckedStatement
   {
     let node = try SyntaxTree(text, verbs: ["select", "with", "values", "("], expected: "a select").root
     var translator = Translator(.query, schema: self, parameters: parameters)
+    translator.castsDeclareParameters = castsDeclareParameters
     var query = try translator.query(node, in: nil)
     // A database may compute the query's expressions before a view's condition, and an error would then reveal a hidden row.
     let canFail = !translator.onlyCompares || translator.sourceCount > 1
@@ -39,6 +43,7 @@ public struct SQLChecker: Sendable {
       $0.hidesRows && (canFail || $0.canFail) && translator.reads.contains($0.name)
     }) {
       translator = Translator(.query, schema: self, parameters: parameters)
+      translator.castsDeclareParameters = castsDeclareParameters
       translator.isolatesViews = true
       query = try translator.query(node, in: nil)
     }

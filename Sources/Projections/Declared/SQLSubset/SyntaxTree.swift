@@ -101,7 +101,7 @@ final class SyntaxTree {
       switch (index > 0 ? tokens[index - 1].text : "", token.text) {
       case ("insert", "or"): "write insert ... on conflict (key) do nothing, or do update set ..."
       case (_, "autoincrement"), (_, "auto_increment"): "take the key from the event, or use :_id"
-      case (_, "glob"), (_, "regexp"): "use like or instr"
+      case (_, "glob"), (_, "regexp"): "use like or ~"
       case (",", ")"), (",", "from"), (",", "where"): "remove the comma before it"
       case (_, "insert"), (_, "update"), (_, "delete"), (_, "create"): "is a ; missing before it?"
       case (_, ".") where index > 0 && tokens[index - 1].kind == .parameter: "a parameter is a single name"

@@ -34,6 +34,7 @@ final class Translator {
   var sourceCount = 0
   /// True to keep the databases from merging views that hide rows with the rest of the statement.
   var isolatesViews = false
+  var castsDeclareParameters = false
 
   init(_ purpose: Purpose, schema: SQLChecker, parameters: [Relation.Column] = []) {
     (self.purpose, self.schema, self.parameters) = (purpose, schema, parameters)
@@ -90,8 +91,13 @@ final class Translator {
   }
 
   func expressions(_ nodes: [SyntaxNode]) throws(SourceError) -> [Value] {
+    try together { () throws(SourceError) in try nodes.map(expression) }
+  }
+
+  /// Translates the operands of one operation, of which a NULL must not hide the overflow of another.
+  func together(_ body: () throws(SourceError) -> [Value]) throws(SourceError) -> [Value] {
     let before = fallibleCount
-    let values = try nodes.map(expression)
+    let values = try body()
     return fallibleCount == before
       ? values : values.map { $0.isNullable && $0.type != nil ? unfoldable($0) : $0 }
   }
@@ -144,7 +150,7 @@ final class Translator {
   private func constant(_ node: SyntaxNode) throws(SourceError) -> Value {
     if node.has("isnull") { return .null }
     if let text = node["sval"] { return Value(text: text.string("sval")) }
-    if node.has("boolval") { return Value(integer: node.token.text == "true" ? 1 : 0) }
+    if node.has("boolval") { return Value(integer: node.token.text == "true" ? 1 : 0).retyped(.boolean) }
     if let blob = node["bsval"] {
       let digits = String(blob.string("bsval").unicodeScalars.dropFirst())
       guard digits.count.isMultiple(of: 2), digits.allSatisfy({ $0.isASCII && $0.isHexDigit }) else {
@@ -164,20 +170,28 @@ final class Translator {
     guard !digits.text.allSatisfy(\.isNumber), let real = Double(text), real.isZero || real.isNormal else {
       throw node.error("the number \(digits.excerpt) is out of range")
     }
-    return Value(real: real)
+    var value = Value(real: real)
+    // JSON, whose parser reads exact numbers, needs a digit on both sides of the point.
+    value.literal = (real < 0 ? "-" : "") + (digits.text.hasPrefix(".") ? "0" : "") + digits.text
+    if text.hasSuffix(".") { value.literal?.removeLast() }
+    return value
   }
 
-  private func parameter(_ node: SyntaxNode) throws(SourceError) -> Value {
+  func parameter(_ node: SyntaxNode, as type: ColumnType? = nil) throws(SourceError) -> Value {
     guard purpose == .query || purpose == .handler else {
       throw node.error("a definition cannot have parameters")
     }
     let name = String(node.token.text.dropFirst())
-    guard let parameter = parameters.first(where: { $0.name == name }) else {
+    guard var parameter = parameters.first(where: { $0.name == name }) else {
       throw node.unknown(
         "there is no parameter \(node.token.excerpt)", ":" + name, among: parameters.map { ":" + $0.name })
     }
     let number = 1 + (usedParameters.firstIndex { $0.name == name } ?? usedParameters.count)
+    parameter.type = type ?? parameter.type
     if number > usedParameters.count { usedParameters.append(parameter) }
+    guard usedParameters[number - 1] == parameter else {
+      throw node.error("\(node.token.excerpt) has two types", hint: "write the same cast after each use")
+    }
     return Value(
       SQL(sqlite: "?\(number)", postgres: "$\(number)").typed(parameter.type), parameter.type,
       isNullable: parameter.isNullable)
@@ -207,14 +221,16 @@ final class Translator {
     switch (node.string("kind"), symbol) {
     case ("AEXPR_OP", "+"), ("AEXPR_OP", "-"), ("AEXPR_OP", "*"), ("AEXPR_OP", "/"), ("AEXPR_OP", "%"):
       onlyCompares = false
-      let left = try node["lexpr"].map(expression) ?? Value(integer: 0)
-      return try arithmetic(left, symbol, expression(node.child("rexpr")), at: node)
+      if let time = try addingMonths(node, symbol) { return time }
+      let (left, right) = try (node["lexpr"].map(expression), expression(node.child("rexpr")))
+      let zero = Value(integer: 0).retyped(right.type == .interval ? .interval : .integer)
+      return try arithmetic(left ?? zero, symbol, right, at: node)
     case ("AEXPR_OP", "||"):
       onlyCompares = false
       let parts = try operands(node).map { value throws(SourceError) in try text(value, at: node) }
       return Value("(\(parts[0].sql) || \(parts[1].sql))", .text, of: parts)
     case ("AEXPR_NULLIF", _):
-      let values = try Value.unify(operands(node), at: node)
+      let values = try unify(operands(node), at: node)
       return Value("nullif(\(values.map(\.sql)))", values[0].type, isNullable: true)
     default: return try planned { () throws(SourceError) in try predicate(node, symbol) }
     }
@@ -227,11 +243,14 @@ final class Translator {
 
   private func predicate(_ node: SyntaxNode, _ symbol: String) throws(SourceError) -> Value {
     let kind = node.string("kind")
+    if kind == "AEXPR_OP", symbol == "~" || symbol == "!~" {
+      return try match(node, isNegated: symbol != "~")
+    }
     if kind == "AEXPR_OP" { return try comparison(node, symbol) }
     if kind == "AEXPR_LIKE" || kind == "AEXPR_ILIKE" {
       return try like(node, ignoresCase: kind == "AEXPR_ILIKE", isNegated: symbol.hasPrefix("!"))
     }
-    let values = try Value.unify(operands(node), at: node)
+    let values = try unify(operands(node), at: node)
     let (left, rest) = (values[0].sql, values.dropFirst().map(\.sql))
     switch kind {
     case "AEXPR_IN" where rest.count == 1:
@@ -278,12 +297,12 @@ final class Translator {
       throw node.error("the two sides have different numbers of values")
     }
     let pairs = try zip(left, right).map { pair throws(SourceError) in
-      try Value.unify([pair.0, pair.1], at: node)
+      try unify([pair.0, pair.1], at: node)
     }
     func side(_ index: Int) -> SQL {
       pairs.count == 1 ? pairs[0][index].sql : "(\(pairs.map { $0[index].sql }))"
     }
-    var value = Value(condition: "\(side(0)) \(SQL(both: symbol)) \(side(1))", of: left + right)
+    var value = Value(condition: "\(side(0)) \(SQL(both: symbol)) \(side(1))", of: pairs.flatMap { $0 })
     for pair in pairs where symbol == "=" {
       value.equalities.append(Dependency(inputs: pair[0].inputs, outputs: [pair[1].sql]))
       value.equalities.append(Dependency(inputs: pair[1].inputs, outputs: [pair[0].sql]))
@@ -314,7 +333,7 @@ final class Translator {
     let conditions: [SQL]
     if let subject = node["arg"] {
       let values = try planned { () throws(SourceError) in
-        try Value.unify(expressions([subject] + tests), at: node)
+        try unify(expressions([subject] + tests), at: node)
       }
       sql += " \(values[0].sql)"
       conditions = values.dropFirst().map(\.sql)
@@ -322,32 +341,11 @@ final class Translator {
       conditions = try tests.map(condition).map(\.sql)
     }
     var results = try branches.map { branch throws(SourceError) in try expression(branch.child("result")) }
-    results = try Value.unify(results + [node["defresult"].map(expression) ?? .null], at: node)
+    results = try unify(results + [node["defresult"].map(expression) ?? .null], at: node)
     for (condition, result) in zip(conditions, results) { sql += " WHEN \(condition) THEN \(result.sql)" }
     return Value(
       "\(sql) ELSE \(results[branches.count].sql) END)", results[0].type,
       isNullable: results.contains { $0.isNullable })
-  }
-
-  private func cast(_ node: SyntaxNode) throws(SourceError) -> Value {
-    let type = try ColumnType(node.child("typeName"))
-    let value = try expression(node.child("arg"))
-    if type == .text { return try text(value, at: node) }
-    if let converted = value.converted(to: type) { return converted }
-    throw node.error(
-      "\(value.type ?? type) cannot be cast to \(type), because SQLite and PostgreSQL give different results",
-      hint: "convert the field in the signature, for example with integer or decimal(2) rounded")
-  }
-
-  func text(_ value: Value, at node: SyntaxNode) throws(SourceError) -> Value {
-    if let text = value.converted(to: .text) { return text }
-    guard value.type == .integer else {
-      throw node.error(
-        "\(value.type ?? .text) cannot be converted to text, because SQLite and PostgreSQL give different results",
-        hint: value.type == .blob ? "use hex(...)" : "take the field as text in the signature")
-    }
-    return Value(
-      SQL(sqlite: "CAST(\(value.sql) AS TEXT)", postgres: value.sql).typed(.text), .text, of: [value])
   }
 
   private func subquery(_ node: SyntaxNode) throws(SourceError) -> Value {
@@ -366,10 +364,10 @@ final class Translator {
           throw node.error("the two sides have different numbers of values")
         }
         let values = try zip(left, query.values).map { pair throws(SourceError) in
-          try Value.unify([pair.0, pair.1], at: node)[0]
+          try unify([pair.0, pair.1], at: node)[0]
         }
-        let right = query.converted(to: values.map(\.type))
-        return Value(condition: "(\(values.map(\.sql))) IN (\(right.sql))", of: left + query.values)
+        let right = try convert(query, to: values.map(\.type), at: node)
+        return Value(condition: "(\(values.map(\.sql))) IN (\(right.sql))", of: values + right.values)
       }
     case "EXPR_SUBLINK":
       let query = try query(select, in: scope)

@@ -52,16 +52,18 @@ struct SQL: Hashable, ExpressibleByStringInterpolation {
 
   /// Gives the expression exactly this type in PostgreSQL, and text the byte order that it has in SQLite.
   func typed(_ type: ColumnType) -> SQL {
-    SQL(sqlite: self, postgres: type == .text ? "(\(self)::\(type.sql))" : "\(self)::\(type.sql)")
+    SQL(
+      sqlite: self,
+      postgres: type == .text || type == .json ? "(\(self)::\(type.sql))" : "\(self)::\(type.sql)")
   }
 }
 
 extension ColumnType {
   var sql: SQL {
     switch self {
-    case .integer: SQL(sqlite: "INTEGER", postgres: "bigint")
+    case .integer, .boolean, .timestamptz, .interval, .numeric: SQL(sqlite: "INTEGER", postgres: "bigint")
     case .real: SQL(sqlite: "REAL", postgres: "float8")
-    case .text: SQL(sqlite: "TEXT", postgres: "text COLLATE \"C\"")
+    case .text, .json: SQL(sqlite: "TEXT", postgres: "text COLLATE \"C\"")
     case .blob: SQL(sqlite: "BLOB", postgres: "bytea")
     }
   }
@@ -73,20 +75,32 @@ extension ColumnType {
     case (_, let type?) where !node.has("typmods") && !node.has("arrayBounds"):
       self = type
       return
-    case ("varchar", _), ("bpchar", _), ("string", _), ("uuid", _), ("json", _), ("jsonb", _), ("date", _):
-      hint = "use text"
-    case ("bool", _): hint = "use integer: true is 1 and false is 0"
-    case ("time", _), ("timestamp", _), ("timestamptz", _), ("datetime", _):
-      hint = "use integer: times are milliseconds since 1970"
-    case ("numeric", _): hint = "use integer: decimal(2) in a signature gives hundredths"
-    default: hint = "the types are integer, real, text and blob"
+    case ("numeric", _) where !node.has("arrayBounds"):
+      // libpg_query 15 leaves negative integers out of its JSON, so the numbers are read from their tokens.
+      let numbers = node.list("typmods").map { Int($0.token.text) ?? -1 }
+      guard numbers.count == 2, (1...Self.precisionMaximum).contains(numbers[0]),
+        (0...numbers[0]).contains(numbers[1])
+      else {
+        throw node.error(
+          "numeric needs a precision from 1 to \(Self.precisionMaximum), and a scale",
+          hint: "numeric(12,2) has twelve digits, of which two are decimals")
+      }
+      self = .numeric(precision: numbers[0], scale: numbers[1])
+      return
+    case ("varchar", _), ("bpchar", _), ("string", _), ("uuid", _): hint = "use text"
+    case ("date", _): hint = "use text, or timestamptz with date_trunc('day', ...)"
+    case ("jsonb", _): hint = "use json"
+    case ("interval", _): hint = "write the unit inside the quotes: interval '1 day'"
+    case ("time", _), ("timestamp", _), ("datetime", _): hint = "use timestamptz"
+    default:
+      hint = "the types are integer, numeric(p,s), real, boolean, timestamptz, interval, text, json and blob"
     }
     throw node.error("the type \(node.token.excerpt) is not supported", hint: hint)
   }
 
   private static let names: [String: ColumnType] = [
     "int4": .integer, "int8": .integer, "float4": .real, "float8": .real, "text": .text, "blob": .blob,
-    "bytea": .blob,
+    "bytea": .blob, "bool": .boolean, "timestamptz": .timestamptz, "interval": .interval, "json": .json,
   ]
 }
 
@@ -98,7 +112,9 @@ struct Value {
   var type: ColumnType?
   var isNullable: Bool
   var constant: SQLValue?
-  /// The form for `where`, if this is a condition. As a value, a condition is 1, 0 or NULL.
+  /// The digits with which a constant real was written.
+  var literal: String?
+  /// The form for `where`, if this is a condition.
   var condition: SQL?
   /// The equalities that hold if this condition is true.
   var equalities: [Dependency] = []
@@ -120,8 +136,18 @@ struct Value {
     self.init(sql, type, isNullable: operands.contains { $0.isNullable })
   }
 
+  /// The result of an operation that is NULL unless its operands meet a condition.
+  init(_ sql: SQL, _ type: ColumnType, if condition: SQL) {
+    self.init("(CASE WHEN \(condition) THEN \(sql) END)", type, isNullable: true)
+  }
+
+  init(joining texts: [SQL], _ type: ColumnType, of operands: [Value]) {
+    let sql: SQL = "(\(texts, separator: " || "))"
+    self.init(sql.typed(type), type, of: operands)
+  }
+
   init(condition: SQL, of operands: [Value]) {
-    self.init(SQL(sqlite: "(\(condition))", postgres: "(\(condition))::int::bigint"), .integer, of: operands)
+    self.init(SQL(sqlite: "(\(condition))", postgres: "(\(condition))::int::bigint"), .boolean, of: operands)
     self.condition = "(\(condition))"
   }
 
@@ -154,43 +180,5 @@ struct Value {
   var term: SQL {
     if case .integer? = constant { return SQL(sqlite: "CAST(\(sql) AS INTEGER)", postgres: sql) }
     return type == nil ? sql.typed(.text) : sql
-  }
-
-  /// Applies one of the two implicit conversions: from NULL to any type, and from integer to real.
-  func converted(to target: ColumnType) -> Value? {
-    if type == target { return self }
-    if type == nil { return Value(Self.null.sql.typed(target), target, isNullable: true) }
-    guard type == .integer, target == .real else { return nil }
-    if case .integer(let number)? = constant { return Value(real: Double(number)) }
-    var value = Value("CAST(\(sql) AS \(target.sql))", target, isNullable: isNullable)
-    (value.inputs, value.weight) = (inputs, weight)
-    return value
-  }
-
-  func require(_ target: ColumnType, as role: String, at node: SyntaxNode) throws(SourceError) -> Value {
-    if let value = converted(to: target) { return value }
-    let hint: String? =
-      switch (type, target) {
-      case (.integer?, .text): "write cast(... as text)"
-      case (.real?, .integer): "compute with integers: decimal(2) in a signature gives hundredths"
-      default: node.kind == "ParamRef" ? "give \(node.token.excerpt) the type \(target)" : nil
-      }
-    throw node.error("\(role) must be \(target), not \(type ?? target)", hint: hint)
-  }
-
-  static func commonType(of values: [Value], at node: SyntaxNode) throws(SourceError) -> ColumnType? {
-    let types = ColumnType.allCases.filter { type in values.contains { $0.type == type } }
-    guard types.count <= 1 || types == [.integer, .real] else {
-      throw node.error(
-        "\(types[0]) and \(types[types.count - 1]) cannot be compared or combined",
-        hint: "text is written 'abc', a number 12 and a blob x'00ff'")
-    }
-    return types.last
-  }
-
-  /// Converts values to their common type.
-  static func unify(_ values: [Value], at node: SyntaxNode) throws(SourceError) -> [Value] {
-    let type = try commonType(of: values, at: node) ?? .integer
-    return try values.map { value throws(SourceError) in try value.require(type, as: "the value", at: node) }
   }
 }

@@ -38,7 +38,7 @@ extension Translator {
   private func stored(_ value: Value, in column: Relation.Column, at node: SyntaxNode) throws(SourceError)
     -> SQL
   {
-    let sql = try value.require(column.type, as: "the value for \(column.name)", at: node).sql
+    let sql = try require(value, column.type, as: "the value for \(column.name)", at: node).sql
     // SQLite stores a negative zero as zero. Adding zero does the same in PostgreSQL.
     return column.type == .real ? "(\(sql) + 0.0)" : sql
   }
@@ -141,7 +141,7 @@ extension Translator {
       // Without a where clause, SQLite would take `on conflict` for the condition of a join.
       return Rows(
         sql: "SELECT \(values) FROM (\(query.sql)) AS q WHERE true",
-        isUnique: query.converted(to: types).isUnique, isOrdered: false)
+        isUnique: try convert(query, to: types, at: node).isUnique, isOrdered: false)
     }
     var (rows, constants): ([SQL], [[SQLValue?]]) = ([], [])
     for list in node.list("valuesLists") {

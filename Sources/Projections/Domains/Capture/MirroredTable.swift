@@ -370,7 +370,8 @@ final class MirroredTable: Sendable {
   var relation: Relation {
     let stored = fields.map { field in
       Relation.Column(
-        field.name, ColumnType(rawValue: field.type.lowercased()) ?? .real,
+        field.name,
+        [ColumnType.integer, .text, .blob].first { $0.description == field.type.lowercased() } ?? .real,
         isNullable: !key.contains(field.source))
     }
     return key.isEmpty

@@ -1,8 +1,3 @@
-/// The type of a column, a parameter or an expression.
-public enum ColumnType: String, CaseIterable, Sendable {
-  case integer, real, text, blob
-}
-
 /// The description of a table or a view.
 public struct Relation: Hashable, Sendable {
   public struct Column: Hashable, Sendable {

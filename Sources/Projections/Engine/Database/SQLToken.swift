@@ -70,7 +70,8 @@ struct SQLTokenizer: IteratorProtocol, Sequence {
       guard offset < bytes.count else { return .unfinished }
       offset += 2
       return .comment
-    case (":", ":"), ("|", "|"), ("<", "="), (">", "="), ("<", ">"), ("!", "="), ("=", "="), ("<", "<"),
+    case ("!", "~"), (":", ":"), ("|", "|"), ("<", "="), (">", "="), ("<", ">"), ("!", "="), ("=", "="),
+      ("<", "<"),
       (">", ">"), ("-", ">"):
       offset += 1
       return .symbol

@@ -49,7 +49,9 @@ extension Tables {
       // A security barrier lets comparisons pass, and one with a subquery that fails reveals whether a hidden row has matched the
       // others. No condition passes an offset.
       let fence = relation.hidesRows ? " OFFSET 0" : ""
-      alias.query = DialectSQL(sqlite: "", postgres: "SELECT \(relation.columnList) FROM \(table)\(fence)")
+      let values = relation.columns.map { $0.type.postgresValue(of: DynamicSQL.quoted($0.name)) }.joined(
+        separator: ", ")
+      alias.query = DialectSQL(sqlite: "", postgres: "SELECT \(values) FROM \(table)\(fence)")
       return alias
     }
     try await PostgresViews(aliases, in: target, readableBy: role).create(on: connection)

@@ -1,4 +1,5 @@
 import Core
+import Database
 public import Log
 
 /// Turns records into runs of handlers: it finds the type of an event, and converts the fields of each matching signature.
@@ -187,13 +188,6 @@ public struct EventDecoder: ~Copyable {
     throws(FieldError) -> JSONIndex.Node
   {
     if let data = current.data { return data }
-    // Neither JSON nor protobuf can begin with a zero.
-    if encoding != .opaque && content.count >= 5 && content[0] == 0 {
-      let schema = UInt32(bigEndian: content.loadUnaligned(fromByteOffset: 1, as: UInt32.self))
-      throw FieldError(
-        .unreadable,
-        "the value refers to schema \(schema) of a schema registry; Avro and registries are not supported")
-    }
     var data = JSONIndex.root
     switch encoding {
     case .opaque: value.load(RawValue(.bytes, content))
@@ -206,7 +200,12 @@ public struct EventDecoder: ~Copyable {
       guard let message else {
         throw FieldError(.unreadable, "no descriptor has a protobuf message for the type of the event")
       }
-      transcoded = try message.json(of: content)
+      let prefix = RegistryPrefix(of: content)
+      do throws(FieldError) {
+        var bytes = content
+        if let prefix { bytes = try prefix.protobufMessage() }
+        transcoded = try message.json(of: bytes)
+      } catch { throw prefix?.explaining(error) ?? error }
       try value.load(json: transcoded.unsafeBytes)
     }
     current.data = data
@@ -301,6 +300,7 @@ public struct EventDecoder: ~Copyable {
     -> FieldValue
   {
     if case .integer = field.type { return .integer(number) }
+    if case .timestamptz = field.type, ColumnType.times.contains(number) { return .integer(number) }
     return try convert(format(String(number)), to: field)
   }
 

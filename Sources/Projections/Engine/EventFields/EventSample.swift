@@ -85,7 +85,12 @@ public struct EventSample: Sendable {
     let header = ([EventPayloads.typeHeader] + typeHeaders).first { isMost(headers($0).count) }
     input.typeHeader = header ?? EventPayloads.typeHeader
     let types = header.map(headers) ?? []
-    let documents = values.compactMap { try? JSONValue(parsing: $0.readable, duplicateKeys: .keepEvery) }
+    let documents = values.compactMap { value in
+      value.withReadableBytes { bytes -> JSONValue? in
+        let json = RegistryPrefix(of: bytes)?.payload ?? bytes
+        return try? JSONValue(parsing: RawSpan(_unsafeBytes: json), duplicateKeys: .keepEvery)
+      }
+    }
     if EventInput.capturedTopics.contains(topic.text) {
       input.format = .captured
     } else if isMost(documents.count) {
@@ -110,7 +115,7 @@ private struct Shape {
   private struct Statistics {
     /// The types that accept all values so far, the most specific first.
     var candidates: [FieldType] = [
-      .boolean, .integer, .decimal(scale: 2, isRounded: false), .real, .time, .date, .text, .json,
+      .boolean, .integer, .money, .real, .timestamptz, .date, .text, .json,
     ]
     var hasContainers = false
     /// All values, including nulls.
@@ -170,10 +175,11 @@ private struct Shape {
     return switch (type, value) {
     case (.json, _), (.boolean, .bool), (.text, .bool), (.text, .number): true
     case (.integer, .number(let number)): number.int64 != nil
-    case (.decimal, .number(let number)): converts(number.text)
+    case (.numeric, .number(let number)): converts(number.text)
     case (.real, .number(let number)):
       converts(number.text) && (number.int64 != nil || !number.decimal.isIntegerLiteral)
-    case (.time, .string(let text)), (.date, .string(let text)): JSONNumber(text) == nil && converts(text)
+    case (.timestamptz, .string(let text)): text.utf8.contains(UInt8(ascii: ":")) && converts(text)
+    case (.date, .string(let text)): JSONNumber(text) == nil && converts(text)
     case (.text, .string(let text)): converts(text)
     default: false
     }

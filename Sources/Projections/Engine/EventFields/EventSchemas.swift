@@ -75,7 +75,8 @@ public struct EventMessage: Sendable {
 
   /// The messages whose JSON is a single value.
   private static let wellKnown: [String: FieldType] = [
-    "Timestamp": .time, "Duration": .text, "FieldMask": .text, "StringValue": .text, "BytesValue": .blob,
+    "Timestamp": .timestamptz, "Duration": .text, "FieldMask": .text, "StringValue": .text,
+    "BytesValue": .blob,
     "BoolValue": .boolean,
     "DoubleValue": .real, "FloatValue": .real, "Int32Value": .integer, "Int64Value": .integer,
     "UInt32Value": .integer,

@@ -270,7 +270,8 @@ private struct FieldScope {
   private func type(of root: EventPath.Root) -> FieldType {
     switch root {
     case .value: formats.contains(.bytes) ? .blob : formats.contains(.text) ? .text : .json
-    case .time, .partition, .offset, .index: .integer
+    case .time: .timestamptz
+    case .partition, .offset, .index: .integer
     case .key, .header, .type, .topic, .id, .name: .text
     }
   }

@@ -6,15 +6,20 @@ import Runtime
 
 /// The type of a field. Values are converted here and not by the stores, which would disagree about many of them.
 public enum FieldType: Hashable, Sendable, CustomStringConvertible {
-  case text, integer, real, boolean, time, date, blob, json
-  /// A number that is multiplied by ten to the power of `scale`, and stored as an integer.
-  case decimal(scale: Int, isRounded: Bool)
+  case text, integer, real, boolean, timestamptz, interval, date, blob, json
+  case numeric(precision: Int, scale: Int, isRounded: Bool)
 
-  static let scaleMaximum = 18
+  static let money = numeric(precision: ColumnType.precisionMaximum, scale: 2, isRounded: false)
   static let examples: [FieldType] = [
-    .text, .integer, .decimal(scale: 2, isRounded: false), .real, .boolean, .time, .date, .blob, .json,
+    .text, .integer, money, .real, .boolean, .timestamptz, .interval, .date, .blob, .json,
+  ]
+  /// The units of a fixed length, in milliseconds.
+  public static let intervalUnits: [String: Int64] = [
+    "millisecond": 1, "second": 1000, "minute": 60_000, "hour": 3_600_000, "day": 86_400_000,
+    "week": 604_800_000,
   ]
 
+  /// The type of the values with which a column can be compared. A number may have more digits than the column.
   public init(_ type: ColumnType) {
     self =
       switch type {
@@ -22,29 +27,51 @@ public enum FieldType: Hashable, Sendable, CustomStringConvertible {
       case .real: .real
       case .text: .text
       case .blob: .blob
+      case .boolean: .boolean
+      case .timestamptz: .timestamptz
+      case .interval: .interval
+      case .json: .json
+      case .numeric(_, let scale):
+        .numeric(precision: ColumnType.precisionMaximum + 1, scale: scale, isRounded: false)
       }
   }
 
   public var columnType: ColumnType {
     switch self {
-    case .text, .date, .json: .text
-    case .integer, .decimal, .boolean, .time: .integer
+    case .text, .date: .text
+    case .integer: .integer
     case .real: .real
     case .blob: .blob
+    case .boolean: .boolean
+    case .timestamptz: .timestamptz
+    case .interval: .interval
+    case .json: .json
+    case .numeric(let precision, let scale, _): .numeric(precision: precision, scale: scale)
     }
   }
 
   public var description: String {
     switch self {
-    case .text: "text"
-    case .integer: "integer"
-    case .real: "real"
-    case .boolean: "boolean"
-    case .time: "time"
     case .date: "date"
-    case .blob: "blob"
-    case .json: "json"
-    case .decimal(let scale, let isRounded): "decimal(\(scale))" + (isRounded ? " rounded" : "")
+    case .numeric(_, _, isRounded: true): "\(columnType) rounded"
+    default: columnType.description
+    }
+  }
+
+  /// The values of this type, for errors.
+  public var accepted: String {
+    switch self {
+    case .text: "text in UTF-8 without the character U+0000"
+    case .integer: "an integer of at most 64 bits"
+    case .numeric(let precision, let scale, let isRounded):
+      "a number with at most \(precision - scale) digits before the point"
+        + (isRounded ? "" : " and \(scale) decimals")
+    case .real: "a finite number"
+    case .boolean: "true or false"
+    case .timestamptz, .date: "a date, a time in ISO 8601 with a zone, or milliseconds since 1970"
+    case .interval: "an interval without months or years, such as 1 day 12 hours or PT90S"
+    case .blob: "Base64"
+    case .json: "JSON"
     }
   }
 
@@ -64,24 +91,27 @@ public enum FieldType: Hashable, Sendable, CustomStringConvertible {
   /// Returns nil if the value does not have this type. The result may point into `scratch`.
   func convert(_ raw: RawValue, scratch: inout ByteBuffer) -> FieldValue? {
     let text = raw.text
-    if raw.isContainer { return self == .json ? .text(raw.written) : nil }
+    if raw.isContainer { return self == .json ? .text(Self.compact(raw.written, in: &scratch)) : nil }
     switch self {
     case .text: return !text.hasZero && (raw.kind != .bytes || text.isUTF8) ? .text(text) : nil
-    case .json: return raw.kind != .bytes || JSONIndex.isValid(text) ? .text(raw.written) : nil
+    case .json:
+      return raw.kind != .bytes || JSONIndex.isValid(text)
+        ? .text(Self.compact(raw.written, in: &scratch)) : nil
     case .integer: return Self.integer(text).map { .integer($0) }
-    case .decimal(let scale, let isRounded):
-      return Self.decimal(text).flatMap { Self.scaled($0, by: scale, isRounded: isRounded) }.map {
-        .integer($0)
-      }
+    case .numeric(let precision, let scale, let isRounded):
+      guard let number = Self.decimal(text).flatMap({ Self.scaled($0, by: scale, isRounded: isRounded) }),
+        number.magnitude / 10 < ColumnType.powerOfTen(precision - 1)
+      else { return nil }
+      return .integer(number)
     case .real:
       // SQLite stores -0.0 as 0, and PostgreSQL keeps the sign.
       return Self.real(text).map { .real($0 == 0 ? 0 : $0) }
     case .boolean:
       if raw.kind == .string { return nil }
       return text.equals("true") ? .integer(1) : text.equals("false") ? .integer(0) : nil
-    case .time: return Self.time(text).map { .integer($0) }
+    case .interval: return Self.interval(text).map { .integer($0) }
+    case .timestamptz: return Self.time(text).map { .integer($0) }
     case .date:
-      if TimeParser.parse(text, as: .date) != nil { return .text(text) }
       return Self.time(text).map { .text(Self.date(of: $0, in: &scratch)) }
     case .blob:
       if raw.kind == .bytes { return .blob(text) }
@@ -95,19 +125,7 @@ public enum FieldType: Hashable, Sendable, CustomStringConvertible {
 
   /// The error for a value that `convert` has refused.
   func mismatch(of raw: RawValue, at path: String) -> FieldError {
-    let expected =
-      switch self {
-      case .text: raw.isContainer ? "text" : "text in UTF-8 without the character U+0000"
-      case .integer: "an integer of at most 64 bits"
-      case .decimal(let scale, false): "a number with at most \(scale) decimals that fits in 64 bits"
-      case .decimal(let scale, true): "a number that fits in 64 bits with \(scale) decimals"
-      case .real: "a finite number"
-      case .boolean: "true or false"
-      case .time: "a time in ISO 8601 with a zone, or in milliseconds since 1970"
-      case .date: "a date, or a time with a zone"
-      case .blob: "Base64"
-      case .json: "JSON"
-      }
+    let expected = self == .text && raw.isContainer ? "text" : accepted
     let found = raw.kind == .array ? "an array, " : raw.kind == .object ? "an object, " : ""
     var error = FieldError(.type, "\(path) is \(found)not \(expected)")
     error.value = TerminalText.sanitized(String(decoding: raw.written.prefix(200), as: UTF8.self))
@@ -159,13 +177,46 @@ public enum FieldType: Hashable, Sendable, CustomStringConvertible {
     return Int64(exactly: number.isNegative ? -Int128(magnitude) : Int128(magnitude))
   }
 
-  /// The years 0 to 9999, in milliseconds since 1970.
-  private static var times: Range<Int64> { -62_167_219_200_000..<253_402_300_800_000 }
-
   private static func time(_ text: UnsafeRawBufferPointer) -> Int64? {
-    let parsed = TimeParser.parse(text, as: .iso8601).map { $0.seconds * 1000 + $0.nanoseconds / 1_000_000 }
-    guard let time = parsed ?? integer(text), times.contains(time) else { return nil }
-    return time
+    let parsed = TimeParser.parse(text, as: .iso8601) ?? TimeParser.parse(text, as: .date)
+    let time = parsed.map { $0.seconds * 1000 + $0.nanoseconds / 1_000_000 } ?? integer(text)
+    return time.flatMap { ColumnType.times.contains($0) ? $0 : nil }
+  }
+
+  private static func interval(_ text: UnsafeRawBufferPointer) -> Int64? {
+    if text.starts(with: "PT".utf8), text.last == UInt8(ascii: "S") {
+      return decimal(UnsafeRawBufferPointer(rebasing: text.dropFirst(2).dropLast())).flatMap {
+        scaled($0, by: 3, isRounded: false)
+      }
+    }
+    guard text.count <= 200 else { return nil }
+    var words = String(decoding: text, as: UTF8.self).lowercased().split(separator: " ")[...]
+    var total: Int128 = 0
+    repeat {
+      guard let count = words.popFirst().flatMap({ Int64($0) }), let unit = words.popFirst(),
+        let length = intervalUnits[String(unit.hasSuffix("s") ? unit.dropLast() : unit)]
+      else { return nil }
+      total += Int128(count) * Int128(length)
+    } while !words.isEmpty
+    return Int64(exactly: total)
+  }
+
+  /// Removes the white space between the tokens of valid JSON.
+  private static func compact(_ json: UnsafeRawBufferPointer, in buffer: inout ByteBuffer)
+    -> UnsafeRawBufferPointer
+  {
+    buffer.clear()
+    _ = buffer.withWritableBytes(minimum: json.count) { output in
+      var (count, isInString, isEscaped) = (0, false, false)
+      for byte in json where isInString || byte > 0x20 {
+        if byte == UInt8(ascii: "\""), !isEscaped { isInString.toggle() }
+        isEscaped = byte == UInt8(ascii: "\\") && !isEscaped
+        output[count] = byte
+        count += 1
+      }
+      return count
+    }
+    return buffer.unsafeBytes
   }
 
   private static func date(of time: Int64, in buffer: inout ByteBuffer) -> UnsafeRawBufferPointer {

@@ -79,10 +79,11 @@ struct JSONIndex: ~Copyable {
   }
 
   mutating func load(json document: UnsafeRawBufferPointer) throws(FieldError) {
-    load(RawValue(.bytes, document))
+    let prefix = RegistryPrefix(of: document)
+    load(RawValue(.bytes, prefix?.payload ?? document))
     unescaped.truncate(to: 0)
     documentBytes = document.count
-    _ = try expand(Self.root)
+    do { _ = try expand(Self.root) } catch { throw prefix?.explaining(error) ?? error }
   }
 
   subscript(node: Node) -> RawValue { entries[node].value }

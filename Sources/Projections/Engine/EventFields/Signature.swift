@@ -150,14 +150,16 @@ extension DirectiveScanner {
       return nil
     }
     self = ahead
-    if name == "decimal" {
-      guard take("("), let scale = word().flatMap({ Int($0) }), scale <= FieldType.scaleMaximum, take(")")
+    if name == "numeric" || name == "decimal" {
+      guard take("("), let precision = word().flatMap({ Int($0) }), take(","),
+        let scale = word().flatMap({ Int($0) }), take(")"),
+        (1...ColumnType.precisionMaximum).contains(precision), scale <= precision
       else {
         throw SourceError(
-          at: start, "decimal needs a number of decimals from 0 to \(FieldType.scaleMaximum)",
-          hint: "write decimal(2) to get 12.5 as 1250")
+          at: start, "\(name) needs a precision from 1 to \(ColumnType.precisionMaximum), and a scale",
+          hint: "numeric(12,2) has twelve digits, of which two are decimals")
       }
-      return .decimal(scale: scale, isRounded: take(keyword: "rounded"))
+      return .numeric(precision: precision, scale: scale, isRounded: take(keyword: "rounded"))
     }
     guard let type = FieldType.examples.first(where: { $0.description == name }) else {
       throw SourceError(

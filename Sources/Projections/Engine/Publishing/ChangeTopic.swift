@@ -84,7 +84,7 @@ public struct ChangeTopic: Sendable {
     writer.beginObject()
     for index in columns {
       writer.key(relation.columns[index].name)
-      writer.value(sql: row[index])
+      writer.value(sql: row[index], as: relation.columns[index].type)
     }
     writer.endObject()
     return writer.finish()
@@ -209,15 +209,26 @@ public struct PublishedChange: Hashable, Sendable {
 
 extension JSONWriter {
   /// Writes the value of a column. A blob becomes base64, and a number that JSON cannot express becomes null.
-  public mutating func value(sql value: SQLValue) {
+  public mutating func value(sql value: SQLValue, as type: ColumnType) {
     switch value {
     case .null: null()
-    case .integer(let number): integer(number)
+    case .integer(let number):
+      switch type {
+      case .boolean: bool(number != 0)
+      case .timestamptz, .interval: string(type.plainText(of: number))
+      case .numeric: raw(text: type.plainText(of: number))
+      default: integer(number)
+      }
     // SQLite does not store the sign of zero, and PostgreSQL does.
     case .real(let number): do { try double(number == 0 ? 0 : number) } catch { null() }
-    case .text(let text): string(text)
+    case .text(let text): if type == .json { raw(text: text) } else { string(text) }
     case .bytes(let bytes): base64(bytes.readable)
     }
+  }
+
+  private mutating func raw(text: String) {
+    let bytes = ByteBuffer(text)
+    raw(bytes.readable)
   }
 }
 

@@ -94,7 +94,7 @@ private final class CompiledTables: PublishedTables {
     )
     self.changes = changes.filter { $0.name.projection == projection.name }
     queries = try projection.queries.map { query in
-      let fields = query.statement.parameters.map { "\($0.name) \($0.type.rawValue)" }.joined(separator: ", ")
+      let fields = query.statement.parameters.map { "\($0.name) \($0.type)" }.joined(separator: ", ")
       return PublishedSchema.Query(query.name, try Signature(parsingQuery: "(\(fields))"), query.statement)
     }
   }

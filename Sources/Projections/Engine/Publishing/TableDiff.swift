@@ -75,7 +75,7 @@ public final class TableDiff: Sendable {
 
   /// The same for the rows of one group. Add the rows of all groups first, because a key may have moved from one to another.
   func removeMissing(of group: [SQLValue]) throws(DatabaseError) {
-    let group = Self.encoded(group)
+    let group = encoded(group)
     try database.run(
       "INSERT INTO pending SELECT key, NULL, filter FROM published WHERE row_group = ?1 AND round < ?2",
       group,
@@ -102,7 +102,7 @@ public final class TableDiff: Sendable {
     }
     try database.run(
       "REPLACE INTO published VALUES (?1, ?2, ?3, ?4, ?5)", key, filter.sqlValue, .bytes(digest),
-      Self.encoded(groupColumns.map { row[$0] }), currentRound)
+      encoded(groupColumns.map { row[$0] }), currentRound)
   }
 
   /// True if a column that both filters have differs.
@@ -123,11 +123,13 @@ public final class TableDiff: Sendable {
     return bytes
   }
 
-  private static func encoded(_ group: [SQLValue]) -> SQLValue {
+  private func encoded(_ group: [SQLValue]) -> SQLValue {
     if group.isEmpty { return .null }
     var writer = JSONWriter()
     writer.beginArray()
-    for value in group { writer.value(sql: value) }
+    for (value, index) in zip(group, groupColumns) {
+      writer.value(sql: value, as: topic.relation.columns[index].type)
+    }
     writer.endArray()
     return .bytes(writer.finish())
   }

@@ -359,7 +359,7 @@ private struct RowChange {
 }
 
 extension QueryOperations.Schema.Column {
-  fileprivate var isNumber: Bool { type == "integer" || type == "real" }
+  fileprivate var isNumber: Bool { type == "integer" || type == "real" || type.hasPrefix("numeric") }
 }
 
 extension JSONValue {

@@ -62,7 +62,9 @@ extension BoundOperation {
       let value = example[member.name].flatMap { $0 == .null ? JSONValue?.none : $0 }
       let schema = value.map(member.schema.example) ?? member.schema
       if route.parameters.contains(member.name) {
-        operation = operation.path(member.name, "The \(member.name), percent-encoded.", schema)
+        operation = operation.path(
+          member.name, "The \(member.name), percent-encoded.",
+          member.isRequired ? schema : .string().example(value ?? ""))
       } else if member.name == VersionTag.conditionMember {
         operation = operation.parameter(
           "If-Match", in: .header, .string(), "The ETag that must still be current.")
@@ -78,7 +80,12 @@ extension BoundOperation {
     if !body.isEmpty {
       operation = operation.accepts(.json(TypeSchema.object(body).example(.object(bodyExample))))
     }
-    if route.kind == .readsLines { operation = operation.accepts(OperationContent(APIResponder.lineType)) }
+    if route.kind == .readsLines {
+      // Generators of clients leave out an operation if they know none of its media types.
+      operation = operation.accepts(
+        OperationContent(APIResponder.lineType),
+        OperationContent("application/octet-stream", .string(format: "binary")))
+    }
     return route.method == .get
       ? operation.parameter(
         "X-Varve-Position", in: .header, .string(), "The position of a change that the response must reflect."

@@ -61,7 +61,8 @@ public final class AdminClient: Sendable {
     let body = try await response.collect(limit: Self.responseBytesMaximum)
     let limits = JSONLimits(
       documentBytesMaximum: Self.responseBytesMaximum, valuesMaximum: Self.responseBytesMaximum)
-    let json = try? JSONValue(parsing: body.readable, limits: limits)
+    // The value of a json column may have a member twice.
+    let json = try? JSONValue(parsing: body.readable, limits: limits, duplicateKeys: .keepEvery)
     if response.status.category == 2, route.kind != .writesLines, let json {
       outcome.response = json
       return outcome

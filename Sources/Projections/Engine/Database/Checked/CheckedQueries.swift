@@ -201,7 +201,7 @@ extension CheckedStatement {
 
   /// The query, made to fail at a row that is too large. The server has to check that, because libpq buffers a row of any size.
   fileprivate var postgresWithRowLimit: String {
-    let lengths = columns.indices.filter { [.text, .blob].contains(columns[$0].type) }.map {
+    let lengths = columns.indices.filter { columns[$0].type.hasLength }.map {
       "octet_length(c\($0))"
     }
     if lengths.isEmpty { return sql.postgres }
@@ -218,9 +218,9 @@ extension ColumnType {
   /// A value to plan a statement with. Given NULL, PostgreSQL would find that there is nothing to read.
   fileprivate var example: SQLValue {
     switch self {
-    case .integer: .integer(1)
+    case .integer, .boolean, .timestamptz, .interval, .numeric: .integer(1)
     case .real: .real(1)
-    case .text: .text("a")
+    case .text, .json: .text("a")
     case .blob: .bytes(ByteBuffer())
     }
   }

@@ -27,9 +27,10 @@ final class SQLiteFence {
 
   private static let functions = Set(
     """
-    abs avg ceil ceiling char coalesce count cume_dist dense_rank first_value floor glob group_concat hex ifnull iif instr lag \
-    last_value lead length like lower ltrim max min nth_value ntile nullif percent_rank rank replace round row_number rtrim sign \
-    substr substring sum total trim trunc typeof unicode upper varve_glob varve_integer varve_product varve_quotient varve_real
+    abs acos asin atan avg ceil ceiling char coalesce cos count cume_dist dense_rank first_value floor glob group_concat hex \
+    ifnull iif instr json_quote julianday lag last_value lead length like ln lower ltrim max min nth_value ntile nullif \
+    percent_rank rank replace round row_number rtrim sign sin split_part sqrt strftime substr substring sum total trim trunc \
+    typeof unicode upper varve_glob varve_integer varve_match varve_product varve_quotient varve_real
     """.split(separator: " ").map(String.init))
 
   /// True while SQLite runs a user's statement.

@@ -23,6 +23,10 @@ enum SQLiteFunctions {
     try register("varve_quotient", 2, handle) { context, _, values in
       SQLiteFunctions.calculate(context, values) { $1 == 0 ? nil : $0 / $1 }
     }
+    try register("split_part", 3, handle) { context, _, values in SQLiteFunctions.splitPart(context, values) }
+    try register("varve_match", 2, handle) { context, _, values in SQLiteFunctions.match(context, values) }
+    // SQLite 3.40 does not trust its own version in a view.
+    try register("json_quote", 1, handle) { context, _, values in SQLiteFunctions.quote(context, values) }
     // SQLite cannot interrupt a function, and its own versions of these take quadratic time: hours for two long strings.
     try register("instr", 2, handle) { context, _, values in SQLiteFunctions.instr(context, values) }
     try register("replace", 3, handle) { context, _, values in SQLiteFunctions.replace(context, values) }
@@ -92,6 +96,30 @@ enum SQLiteFunctions {
       text = UnsafeRawBufferPointer(rebasing: text[(offset + old.count)...])
     }
     append(text, text.count)
+    finish(result, in: context)
+  }
+
+  /// Writes text as a JSON string, with the escapes that PostgreSQL chooses.
+  private static func quote(_ context: OpaquePointer?, _ values: Arguments?) {
+    guard mayRun(context), let text = bytes(of: values?[0]) else { return }
+    let result = sqlite3_str_new(sqlite3_context_db_handle(context))
+    sqlite3_str_appendall(result, "\"")
+    for byte in text where sqlite3_str_errcode(result) == SQLITE_OK {
+      switch Unicode.Scalar(byte) {
+      case "\"", "\\", "\n", "\r", "\t":
+        sqlite3_str_appendall(result, Unicode.Scalar(byte).escaped(asASCII: true))
+      case "\u{8}": sqlite3_str_appendall(result, "\\b")
+      case "\u{c}": sqlite3_str_appendall(result, "\\f")
+      case _ where byte < 0x20:
+        sqlite3_str_appendall(result, (byte < 0x10 ? "\\u000" : "\\u00") + String(byte, radix: 16))
+      default: sqlite3_str_appendchar(result, 1, CChar(truncatingIfNeeded: byte))
+      }
+    }
+    sqlite3_str_appendall(result, "\"")
+    finish(result, in: context)
+  }
+
+  private static func finish(_ result: OpaquePointer?, in context: OpaquePointer?) {
     let (code, count) = (sqlite3_str_errcode(result), sqlite3_str_length(result))
     if let built = sqlite3_str_finish(result) {
       sqlite3_result_text(context, built, count, sqlite3_free)
@@ -122,10 +150,51 @@ enum SQLiteFunctions {
       guard isTrimmed(last..<high) else { break }
       high = last
     }
-    guard isInTime else { return }
-    guard let base = text.baseAddress else { return sqlite3_result_text(context, "", 0, csqlite_transient()) }
+    if isInTime { pass(text[low..<high], to: context) }
+  }
+
+  private static func pass(_ part: Slice<UnsafeRawBufferPointer>, to context: OpaquePointer?) {
+    guard let base = part.base.baseAddress else {
+      return sqlite3_result_text(context, "", 0, csqlite_transient())
+    }
     sqlite3_result_text(
-      context, base.assumingMemoryBound(to: CChar.self) + low, Int32(high - low), csqlite_transient())
+      context, base.assumingMemoryBound(to: CChar.self) + part.startIndex, Int32(part.count),
+      csqlite_transient())
+  }
+
+  private static func splitPart(_ context: OpaquePointer?, _ values: Arguments?) {
+    guard mayRun(context), let text = bytes(of: values?[0]), let separator = bytes(of: values?[1]) else {
+      return
+    }
+    func part(from start: Int) -> Slice<UnsafeRawBufferPointer> {
+      let length =
+        separator.isEmpty ? nil : find(separator, in: UnsafeRawBufferPointer(rebasing: text[start...]))
+      return text[start...].prefix(length ?? text.count)
+    }
+    let parts = sequence(first: part(from: 0)) {
+      $0.endIndex == text.count ? nil : part(from: $0.endIndex + separator.count)
+    }
+    let number = Int(sqlite3_value_int(values?[2]))
+    let index = number > 0 ? number - 1 : number + parts.count { _ in true }
+    pass(parts.enumerated().first { $0.offset == index }?.element ?? text[..<0], to: context)
+  }
+
+  private static func match(_ context: OpaquePointer?, _ values: Arguments?) {
+    guard let text = bytes(of: values?[0]), let pattern = bytes(of: values?[1]) else { return }
+    let expression: RegularExpression
+    if let kept = sqlite3_get_auxdata(context, 1) {
+      expression = Unmanaged.fromOpaque(kept).takeUnretainedValue()
+    } else {
+      do { expression = try RegularExpression(String(decoding: pattern, as: UTF8.self)) } catch {
+        return sqlite3_result_error(context, error.message, -1)
+      }
+      sqlite3_set_auxdata(context, 1, Unmanaged.passRetained(expression).toOpaque()) { kept in
+        if let kept { Unmanaged<RegularExpression>.fromOpaque(kept).release() }
+      }
+    }
+    if let isFound = expression.matches(text, while: { mayRun(context) }) {
+      sqlite3_result_int(context, isFound ? 1 : 0)
+    }
   }
 
   private static func glob(_ context: OpaquePointer?, _ values: Arguments?) {
