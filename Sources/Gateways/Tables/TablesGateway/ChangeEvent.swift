@@ -66,7 +66,8 @@ final class ChangeEvent: Sendable {
     }
     filters = try [change.key, change.filter].flatMap { object -> [ChangeFilter] in
       guard let object else { return [] }
-      return try JSONValue(parsing: object.readable).object?.members.map(ChangeFilter.init) ?? []
+      return try JSONValue(parsing: object.readable, duplicateKeys: .keepEvery).object?.members.map(
+        ChangeFilter.init) ?? []
     }
     text = table.event(key: change.key, row: change.row, at: change.at)
   }

@@ -41,7 +41,8 @@ extension PublishedSchema {
     ])
     let page = OpenAPISchema.object([
       .required("version", .integer()), .required("events", .array(of: .named("StoredEvent", event))),
-      .required("next", .string().nullable), .required("state", .condition), .required("position", .array(of: .string())),
+      .required("next", .string().nullable), .required("state", .condition),
+      .required("position", .array(of: .string())),
     ])
     return Operation("history", summary: "List the events of one key.")
       .path("key", "The key of the events.", .string())
@@ -56,7 +57,9 @@ extension PublishedSchema {
     var (types, others): ([String: [ValuePart]], [OpenAPISchema]) = ([:], [])
     for selector in selectors where selector.topic ?? input.topic == input.topic {
       let parts = selector.signature.fields.compactMap {
-        ValuePart($0.path, .member($0.type), isRequired: $0.isRequired)
+        ValuePart(
+          $0.path, $0.type == .date ? .string(format: "date") : .value($0.type.columnType),
+          isRequired: $0.isRequired)
       }
       switch selector.events {
       case .types(let names): for name in names { types[name, default: []] += parts }
@@ -101,8 +104,4 @@ private struct ValuePart {
           ? .required(name, schema(of: parts)) : .optional(name, schema(of: parts))
       })
   }
-}
-
-extension OpenAPISchema {
-  fileprivate static func member(_ type: FieldType) -> OpenAPISchema { type == .json ? .any : argument(type) }
 }

@@ -130,7 +130,8 @@ struct EventRoutes: Sendable {
     let page: JSONValue = [
       "version": .integer(found.version), "events": .array(events),
       "next": last < found.version ? .string(String(last)) : .null,
-      "position": JSONValue(service.positions(of: found.tables)), "state": .string(tables.condition(following: nil).rawValue),
+      "position": JSONValue(service.positions(of: found.tables)),
+      "state": .string(tables.condition(following: nil).rawValue),
     ]
     return ByteBuffer(page.text() + "\n")
   }

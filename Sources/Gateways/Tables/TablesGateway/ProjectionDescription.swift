@@ -170,7 +170,7 @@ extension OpenAPISchema {
         ]))
     ]))
 
-  fileprivate static func value(_ type: ColumnType) -> OpenAPISchema {
+  static func value(_ type: ColumnType) -> OpenAPISchema {
     switch type {
     case .integer: .integer()
     case .real: .number()
@@ -184,7 +184,7 @@ extension OpenAPISchema {
     }
   }
 
-  static func argument(_ type: FieldType) -> OpenAPISchema {
+  fileprivate static func argument(_ type: FieldType) -> OpenAPISchema {
     switch type {
     case .numeric: .string(format: "decimal")
     case .date: .string(format: "date")

@@ -201,8 +201,10 @@ public final class QueryService: Sendable {
 
   func requireKnown(_ positions: [ConsistencyToken], in tables: any PublishedTables) async throws {
     // The response must not depend on other topics, whose existence the client may have no right to know.
-    if let first = positions.first, !positions.contains(where: { tables.topics.contains($0.partition.topic) }) {
-      throw TablesError.invalid("_after names the topic \(first.partition.topic), which \(tables.name) does not read")
+    if let first = positions.first, !positions.contains(where: { tables.topics.contains($0.partition.topic) })
+    {
+      throw TablesError.invalid(
+        "_after names the topic \(first.partition.topic), which \(tables.name) does not read")
     }
     for position in positions where tables.topics.contains(position.partition.topic) {
       guard let loss = try await position.loss(in: log) else { continue }

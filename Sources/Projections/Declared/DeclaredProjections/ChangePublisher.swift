@@ -188,7 +188,7 @@ final class ChangePublisher {
 
   /// Takes the place of `publish` for a transaction whose changes do not fit into memory. The next `reconcile` publishes its effect.
   func postpone(in writer: TableWriter) throws(DatabaseError) {
-    (mark.stamp, hasOtherRows) = ("", true)
+    mark.stamp = ""
     try setStamp(false, writer)
   }
 

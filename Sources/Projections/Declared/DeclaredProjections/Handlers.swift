@@ -156,9 +156,15 @@ final class HandlerDecoder {
             kind: error.kind.rawValue, cause: error.message, value: error.value)
         }
         if isGuarded {
-          if let key = record.key { output.keys.append(KeyHistory(of: key.withUnsafeBytes { ByteBuffer(copying: $0) })) } else { output.keys.append(nil) }
+          if let key = record.key {
+            output.keys.append(KeyHistory(of: key.withUnsafeBytes { ByteBuffer(copying: $0) }))
+          } else {
+            output.keys.append(nil)
+          }
         }
-        if let receipt = Receipt(in: record) { output.receipts[output.events.count] = (receipt, record.timestamp) }
+        if let receipt = Receipt(in: record) {
+          output.receipts[output.events.count] = (receipt, record.timestamp)
+        }
         let type = output.index(ofType: decoder.type ?? "")
         output.events.append(
           .init(
@@ -240,7 +246,9 @@ final class HandlerRunner {
   /// Applies the events of requests, within `writer.write`. It throws at the first event that the tables refuse.
   ///
   /// - Parameter beginsRequest: true for the index of a request's first event. The timeout applies to a whole request.
-  func run(_ decoded: DecodedEvents, _ range: Range<Int>, in tables: Tables, beginsRequest: (Int) -> Bool) async throws(DatabaseError) {
+  func run(_ decoded: DecodedEvents, _ range: Range<Int>, in tables: Tables, beginsRequest: (Int) -> Bool)
+    async throws(DatabaseError)
+  {
     var (next, done, began) = (range.lowerBound, range.lowerBound, clock?.monotonic)
     let isLate = try await run(decoded, from: &next, to: range.upperBound, in: tables) { _ in
       done += 1
@@ -286,7 +294,7 @@ final class HandlerRunner {
         }
       }
     }
-    
+
     try await writer.write(to: tables) { () throws(DatabaseError) in
       while next < range.upperBound && !hasEnded {
         let (start, calm) = (next, eventsRun - rollbacks.last)

@@ -107,7 +107,9 @@ final class OrderedReader {
   }
 
   /// Passes events without reading them.
-  func skip(_ partition: PartitionID, to position: Int64) { (positions[partition], queues[partition]) = (position, nil) }
+  func skip(_ partition: PartitionID, to position: Int64) {
+    (positions[partition], queues[partition]) = (position, nil)
+  }
 
   /// Moves the end of a group beyond a batch of a transaction; false if the batch has to wait for an open transaction.
   private func extend(

@@ -117,7 +117,8 @@ final class TablesApplier {
   func step(taking turns: AsyncSemaphore? = nil, beforeWaiting: () -> Void = {}) async throws {
     try Task.checkCancellation()
     let (log, order) = (context.log, state.revision.orderTopic)
-    var watch = AppendWatch(try state.revision.partitions(in: log) + (log.hasTopic(order) ? log.topic(order).partitions : []))
+    var watch = AppendWatch(
+      try state.revision.partitions(in: log) + (log.hasTopic(order) ? log.topic(order).partitions : []))
     watch.appends = appends
     try await reconcileChanges()
     let wasAhead = readAhead != nil
@@ -306,7 +307,9 @@ final class TablesApplier {
     let maximum = declaration.errorPolicy.rejectsMaximum ?? .max
     var rejected = state.rejected
     for index in range where decoded.events[index].runs.isEmpty {
-      if decoded.events[index].offset >= guardedFrom, decoded.faults[index] != nil || decoded.events[index].isUnknown {
+      if decoded.events[index].offset >= guardedFrom,
+        decoded.faults[index] != nil || decoded.events[index].isUnknown
+      {
         let cause = decoded.faults[index]?.explanation ?? "no handler takes this type"
         return (index, decoded.rejected(index, because: "\(cause), but the guard has accepted the event"))
       }
@@ -338,7 +341,9 @@ final class TablesApplier {
 
   /// Has the guard decide requests, and commits the accepted events once `append` has made them durable. The tables must be at the end
   /// of the log.
-  func commit(_ requests: [PendingAppend], _ empty: AppendDraft, append: (AppendDraft, LogOffset) async throws -> Void) async throws {
+  func commit(
+    _ requests: [PendingAppend], _ empty: AppendDraft, append: (AppendDraft, LogOffset) async throws -> Void
+  ) async throws {
     let (partition, first) = (empty.partition, state.positions[empty.partition, default: 0])
     let round = Guard(requests, empty, from: first, declaration, input.value.decoder, runner)
     while true {
@@ -365,7 +370,9 @@ final class TablesApplier {
   /// Runs one transaction, and publishes its changes before the commit.
   ///
   /// - Parameter body: applies events, and returns them.
-  private func commit(_ body: (Tables, inout TablesState) async throws -> (DecodedEvents, Range<Int>)) async throws {
+  private func commit(_ body: (Tables, inout TablesState) async throws -> (DecodedEvents, Range<Int>))
+    async throws
+  {
     var new = state
     let (decoded, applied) = try await store.write(orThrow: { $0 as any Error }) { tables in
       if store.isShared { try await requireKnownPositions(tables) }
@@ -410,7 +417,8 @@ final class TablesApplier {
 
   /// Writes the positions, the rejected events and the counts of types.
   private func account(
-    for chunk: Chunk, _ range: Range<Int>, in new: inout TablesState, _ tables: Tables) async throws {
+    for chunk: Chunk, _ range: Range<Int>, in new: inout TablesState, _ tables: Tables
+  ) async throws {
     let (decoded, writer) = (chunk.decoded, tables.writer)
     try await decoded.index(range, at: context.time.wall.milliseconds, in: tables)
     var unhandled = [Int64?](repeating: nil, count: decoded.types.count)

@@ -175,7 +175,8 @@ private final class CompiledTables: PublishedTables {
       throw EngineError.unknown(kind: "projection", name: name.text)
     }
     if case .positions(let goal) = end, let base = earlier.nearest(to: goal.mapValues(\.value), of: build),
-      try await events.extent(of: PartitionID(projection.topic, 0)).first.value <= base.positions.values.min()
+      try await engine.log.events.extent(of: PartitionID(projection.topic, 0)).first.value <= base.positions
+        .values.min()
         ?? 0
     {
       _ = try await base.copy(to: file, on: pool)

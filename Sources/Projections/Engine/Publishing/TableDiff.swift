@@ -108,7 +108,10 @@ public final class TableDiff: Sendable {
   /// True if a column that both filters have differs.
   private static func conflicts(_ old: ByteBuffer, _ new: ByteBuffer) throws(DatabaseError) -> Bool {
     do {
-      let (old, new) = (try JSONValue(parsing: old.readable), try JSONValue(parsing: new.readable))
+      let (old, new) = (
+        try JSONValue(parsing: old.readable, duplicateKeys: .keepEvery),
+        try JSONValue(parsing: new.readable, duplicateKeys: .keepEvery)
+      )
       return (old.object?.members ?? []).contains { member in
         new[member.key].map { !$0.text().utf8.elementsEqual(member.value.text().utf8) } ?? false
       }

@@ -34,7 +34,7 @@ final class Guard {
   /// Leaves the effects of the accepted events in the open transaction.
   func decide(in tables: Tables) async throws -> (draft: AppendDraft, events: DecodedEvents) {
     var (accepted, tried) = ((draft: empty, events: DecodedEvents()), (draft: empty, events: DecodedEvents()))
-    
+
     do {
       try await runner.writer.write(to: tables) { () throws(DatabaseError) in
         var window = requests.count

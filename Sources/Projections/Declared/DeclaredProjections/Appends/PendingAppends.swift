@@ -33,7 +33,6 @@ final class PendingAppends: Sendable {
   init(on loop: EventLoop) { self.loop = loop }
 
   var isEmpty: Bool { state.withLock { $0.queue.isEmpty } }
-  
 
   func add(_ pending: PendingAppend) {
     let key = ByteBuffer(pending.request.caller ?? "")

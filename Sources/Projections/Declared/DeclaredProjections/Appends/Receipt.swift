@@ -38,7 +38,9 @@ package struct Receipt: Equatable, Sendable {
   init?(in record: borrowing RecordView) {
     var headers = record.headers
     while let header = headers.next() {
-      guard header.key.byteCount == Self.header.utf8.count, header.key.withUnsafeBytes({ $0.elementsEqual(Self.header.utf8) }), let value = header.value else { continue }
+      guard header.key.byteCount == Self.header.utf8.count,
+        header.key.withUnsafeBytes({ $0.elementsEqual(Self.header.utf8) }), let value = header.value
+      else { continue }
       self.init(parsing: value.withUnsafeBytes { ByteBuffer(copying: $0) })
       return
     }
