@@ -78,7 +78,8 @@ final class LiveQuery: Feed, @unchecked Sendable {
     let (version, result) = try await RequestBarrier.scope {
       () async throws -> (TablesVersion, (Output, Duration)?) in
       let version = try await source.service.version(of: tables, for: request)
-      return (version, version == checked?.version ? nil : try await query(as: client))
+      let result = version == checked?.version ? nil : try await query(as: client)
+      return (version, result)
     }
     // This applies the revocations that precede the rows.
     try await source.confirm()

@@ -6,6 +6,7 @@ public import Publishing
 import Runtime
 
 extension DeclaredProjection {
+  /// Computing the lag costs too much for each read.
   private static let lagCheckInterval = Duration.milliseconds(100)
   /// The time for the tables to commit the changes that their topic already has.
   private static let commitWait = Duration.seconds(2)

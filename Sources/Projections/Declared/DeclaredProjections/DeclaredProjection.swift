@@ -34,7 +34,6 @@ public final class DeclaredProjection: Sendable {
     var holdsLog = true
     var sizeBytes = 0
     var lags: [PartitionID: LagTracker] = [:]
-    /// The last look at the lag, which costs too much for each read.
     var lagCheck: (time: MonotonicInstant, isBehind: Bool)?
     var changes: Int64 = 0
 
