@@ -4,7 +4,7 @@ extension OperatedNode {
     let groups: [[AnyNodeOperation]] = [
       NodeOperations.all, MonitoringOperations.all,
       TopicOperations.all, RecordOperations.all, SearchOperations.all, UsageOperations.all,
-      ConsumerOperations.all,
+      ConsumerOperations.all, ErasureOperations.all,
       ReplicationOperations.all,
       ProjectionOperations.all, HistoryOperations.all, VolumeOperations.all, [VolumeReports.report],
       ClusterOperations.all,

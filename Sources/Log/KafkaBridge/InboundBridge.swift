@@ -243,6 +243,13 @@ struct InboundBridge {
       var settings = existing.settings
       settings.partitions = max(settings.partitions, listing.partitions)
       if copiesSettings { settings.apply(kafka: source) }
+      do throws(LogError) { try await log.requireRebuilds(from: name, with: settings) } catch {
+        let own = existing.settings
+        (settings.cleanup, settings.retentionAge, settings.retentionBytes) = (
+          own.cleanup, own.retentionAge, own.retentionBytes
+        )
+        logger.debug("topic keeps its retention", ["topic": .string(text), "cause": .error(error)])
+      }
       if settings == existing.settings { return existing }
       let changed = settings
       logger.info("topic settings copied", ["topic": .string(text), "partitions": .int(settings.partitions)])

@@ -1,5 +1,6 @@
 import CommandLine
 import Damage
+import DeclaredProjections
 import Disk
 package import Lifecycle
 package import Log
@@ -20,6 +21,7 @@ package struct LogFeature: NodeFeature {
     configuration = EventLog.Configuration(path: node.logDirectories.log)
     configuration.completeTopics = Features.completeTopics
     configuration.partitionedTopics = Features.partitionedTopics
+    configuration.dependents = DeclarationHistory.dependents
     configuration.maintenanceInterval = node.eventLog.maintenanceInterval
     configuration.openFilesMaximum = context.loops.descriptors.log
     configuration.topicDefaults = try node.defaultTopicSettings()
@@ -58,6 +60,13 @@ package struct LogFeature: NodeFeature {
       } catch {
         // The next start recovers the log.
         logger.error("closing event log failed", ["cause": .error(error)])
+      }
+    }
+    // A crash leaves these copies of tables behind, where erased rows would stay.
+    try await scope.loops.pool.perform { [data = scope.data, files = LocalFileSystem()] in
+      for name in try files.list(data).map(\.name) where name == ".tmp-past" || name.hasPrefix(".tmp-backup-")
+      {
+        try files.removeTree(data / name)
       }
     }
     let damage = await DamageKeeper(beside: log, scope)

@@ -1,5 +1,6 @@
 import Backup
 import CommandLine
+import DeclaredProjections
 package import Disk
 import Lifecycle
 package import Log
@@ -129,6 +130,7 @@ package enum WritableLog {
       return try await withCleanup {
         var configuration = EventLog.Configuration(path: directories.log)
         if directories.data != nil { configuration.completeTopics = Features.completeTopics }
+        configuration.dependents = DeclarationHistory.dependents
         configuration.partitionedTopics = Features.partitionedTopics
         let log = try await EventLog.open(configuration, files: LocalFileSystem(), pool: pool, logger: logger)
         return try await withCleanup {

@@ -1,4 +1,4 @@
-import ClusterCalls
+package import ClusterCalls
 import ClusterSettings
 import Database
 import Declarations
@@ -14,6 +14,9 @@ import Runtime
 package struct DeclaredFeature: NodeFeature {
   package struct Running: Sendable {
     package let catalogue: DeclarationRegistry
+    package let erasures: ErasureWorker
+    /// Calls `ErasureWorker.progress(from:)` on another node.
+    package let erasureCalls: PeerMethod<Int, ErasureProgress>
     fileprivate let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
 
     func append(_ request: AppendRequest) async -> AppendRequest.Outcome {
@@ -34,11 +37,13 @@ package struct DeclaredFeature: NodeFeature {
 
   private let configuration: ProjectionsConfiguration
   private let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
+  private let erasureCalls: PeerMethod<Int, ErasureProgress>
   private var settings = DeclaredSettings()
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.projections
     appends = PeerMethod("events", context.calls)
+    erasureCalls = PeerMethod("erasure", context.calls)
     settings.limits.statementTimeout = configuration.statementTimeout
     settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
     settings.stopsAtUnknownTypes = configuration.unknownTypes == .stop
@@ -68,8 +73,14 @@ package struct DeclaredFeature: NodeFeature {
     }
     await catalogue.start()
     scope.provide(catalogue as any TableRegistry)
-    let running = Running(catalogue: catalogue, appends: appends)
+    let running = Running(
+      catalogue: catalogue, erasures: ErasureWorker(catalogue), erasureCalls: erasureCalls, appends: appends)
     guard scope.isServing else { return running }
+    erasureCalls.serve { [weak erasures = running.erasures] first, _ in
+      await erasures?.progress(from: max(0, first))
+    }
+    scope.onStop { await erasureCalls.close(by: $0) }
+    scope.every(.seconds(1), "erasures", after: .zero, on: loop) { await running.erasures.advanceIfDue() }
 
     scope.spawn(on: loop) { await catalogue.run() }
     // The age of a lag counts from the first look at it, which must not be that of a reader.
@@ -103,6 +114,7 @@ package struct DeclaredFeature: NodeFeature {
       }
       if let warning = projection.warning { reasons.append("\(projection.name): \(warning)") }
     }
+    reasons += running.erasures.obstacles.map { "an erasure is outstanding for \($0)" }
     reasons += running.catalogue.losses.values.sorted()
     reasons += missing.sorted().map { "the required projection \($0) is not running" }
     let reason = reasons.joined(separator: "; ")

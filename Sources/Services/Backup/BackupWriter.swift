@@ -16,6 +16,8 @@ package final class BackupWriter {
     package var predecessor: BackupID?
     /// The timeline that the newest backup must have, so that a restored copy does not displace the backups of its original.
     package var timeline: Int32?
+    /// If the last backup has another stamp, its records and tables may have erased data, and their packs are not used again.
+    package var erasureStamp: Int64 = 0
     package var packBytes = 16 << 20
 
     package init() {}
@@ -61,7 +63,7 @@ package final class BackupWriter {
     let now = time.wall.milliseconds
     var manifest = Manifest(
       id: BackupID(milliseconds: max(now, latest + 1)), source: source)
-    (manifest.time, manifest.origins) = (now, origins)
+    (manifest.time, manifest.origins, manifest.erasureStamp) = (now, origins, options.erasureStamp)
     let writer = BackupWriter(manifest, after: backups, in: repository, options, time: time)
     do {
       try await writer.loadPredecessor(packs)
@@ -84,6 +86,7 @@ package final class BackupWriter {
 
   private func loadPredecessor(_ packs: [PackID: Int]) async throws {
     var entries: [BackupEntry] = []
+    var erasureStamp: Int64 = 0
     for id in predecessors.reversed() {
       guard let last = try await repository.intactManifest(of: id) else { continue }
       // Otherwise a new, empty node would prune the backups from which it should have been restored.
@@ -97,6 +100,7 @@ package final class BackupWriter {
           .data, "a restore lies between this node and the newest backup in \(repository.location)",
           hint: "if this node is the one in use, run `varve backup create` once, and the schedule goes on")
       }
+      erasureStamp = last.erasureStamp
       if id == predecessors.last { entries = last.entries }
       break
     }
@@ -114,6 +118,12 @@ package final class BackupWriter {
       entries += try await repository.completedEntries(in: id, bytes: bytes)
       reusable[id] = bytes
       repository.observer.heartbeat()
+    }
+    if erasureStamp != options.erasureStamp {
+      // Records and tables are written first, so a pack that begins with other content has none.
+      let others = entries.filter { $0.key.kind != .segment && $0.key.kind != .tables }.flatMap(\.pieces)
+      let clean = Set(others.filter { $0.offset == 0 }.map(\.pack))
+      reusable = reusable.filter { clean.contains($0.key) }
     }
     // Snapshots of the file system keep several versions of a stripe.
     for entry in entries { known[entry.key, default: []].append(entry) }

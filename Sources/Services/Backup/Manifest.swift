@@ -126,6 +126,8 @@ package struct Manifest: Hashable, Sendable {
   package var time: Int64
   /// The epoch of the last restore that the log has been through, or 0.
   package var timeline: Int32 = 0
+  /// See `BackupWriter.Options.erasureStamp`.
+  var erasureStamp: Int64 = 0
   /// With these, the topics can be restored even if their list is damaged.
   var topicNames: [UUID: TopicName] = [:]
   /// The IDs of the timelines of the topics.
@@ -191,6 +193,7 @@ package struct Manifest: Hashable, Sendable {
       string($0.key.description)
       numbers($0.value)
     }
+    numbers(erasureStamp)
     return bytes
   }
 
@@ -213,6 +216,7 @@ package struct Manifest: Hashable, Sendable {
     for (id, timeline) in try fields.list({ (try $0.topicID(), try $0.number()) }) {
       timelines[id] = timeline
     }
+    erasureStamp = try fields.number()
     guard fields.rest.isEmpty else { throw FormatError("it has bytes after its end") }
   }
 }

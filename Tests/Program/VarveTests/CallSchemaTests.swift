@@ -4,6 +4,7 @@ import CBOR
 import ClusterCalls
 import ClusterSettings
 import Core
+import DeclaredProjections
 import FilesOnCluster
 import Foundation
 import LogGateway
@@ -27,6 +28,7 @@ import Testing
       ("blobs", BlobDirectory.Request.self, FileOutcome<BlobDirectory.Response>.self),
       ("control", ControlRequest.self, ControlResponse.self),
       ("damage", ByteBuffer.self, ByteBuffer.self),
+      ("erasure", Int.self, ErasureProgress.self),
       ("events", AppendRequest.self, AppendRequest.Outcome.self),
       ("files-state", FollowerReads.Request.self, FollowerReads.Response.self),
       ("kafka-address", String.self, String.self),

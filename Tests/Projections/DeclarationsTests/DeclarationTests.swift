@@ -231,6 +231,24 @@ extension Diagnostic {
     #expect(declaration.warnings(compactedTopics: []).isEmpty)
   }
 
+  @Test(arguments: [
+    ("-- @on *\nPUT a;\n-- @on null\ndelete from a where id = :_key;", false),
+    ("-- @on Opened\nPUT a;\n-- @on *\nPUT a;", false),
+    ("-- @on Opened\nPUT a;", true),
+    ("-- @on Opened\nPUT a;\n-- @on *\nPUT b;", true),
+    ("-- @on *\nupdate a set n = n + 1 where id = :_key;", true),
+  ]) func onlyRowsOfTheLastRecordNeedNoHistory(handlers: String, needsHistory: Bool) throws {
+    var text = "-- @from users\n"
+    for table in ["a", "b"] { text += "create table \(table) (id text primary key, n integer);\n" }
+    text += handlers
+    for table in ["a", "b"] {
+      text.replace(
+        "PUT \(table)",
+        with: "insert into \(table) values (:_key, 1) on conflict (id) do update set n = excluded.n")
+    }
+    #expect(try declare(text).needsHistory(of: TopicName("users")) == needsHistory)
+  }
+
   @Test func samplesRevealMisspellings() throws {
     let samples = [
       try TopicName("orders"): try sample([

@@ -8,7 +8,7 @@ from ..harness import Cluster, wait
 from ..node.test_history import components
 from .test_membership import transfer
 
-DECLARATION = """-- @from jobs
+DECLARATION = """-- @from tasks
 create table {0} (choice text primary key);
 -- @on * (choice text)
 insert into {0} values (:choice) on conflict do nothing;

@@ -154,7 +154,7 @@ def test_lost_tables_over_a_compacted_topic_stop_until_they_come_from_the_backup
 
     node = Node(folder / "node", {"backup.location": str(folder / "backups")} | new_store()).start()
     node.run("log", "topic", "create", "clicks", "--segment-bytes=4KiB", "--cleanup=compact")
-    node.run("projections", "apply", write(folder / "counter.sql", COUNTER))
+    node.run("projections", "apply", write(folder / "counter.sql", COUNTER), "--accept-loss")
     for _ in range(4):
         node.run("log", "append", "clicks", "--key=a", input=('{"type": "Click", "id": "a"' + " " * 400 + "}\n") * 10)
         node.wait_for_lines("snapshot taken", count=store == "sqlite")

@@ -44,6 +44,11 @@ class Ledger:
         [future] = call(admin, [request]).values()
         return future.result(PATIENCE)
 
+    def delete_before(self, offset):
+        self.node.run("log", "topic", "alter", self.name, "--retention-age=3650d", "--accept-loss")
+        self.administer(AdminClient.delete_records, TopicPartition(self.name, 0, offset))
+        self.node.run("log", "topic", "alter", self.name, "--retention-age=forever")
+
     def pay(self, *values, account="a", partition=0, kind="Paid", topic=None, producer=None):
         producer = self.producer if producer is None else producer
         errors = []
@@ -264,7 +269,7 @@ def test_a_rebuild_without_the_first_events_needs_consent(node):
     ledger = Ledger(node, "expired")
     ledger.pay(1, 2, 3)
     ledger.apply()
-    ledger.administer(AdminClient.delete_records, TopicPartition(ledger.name, 0, 2))
+    ledger.delete_before(2)
     changed = ACCOUNTS.replace("31", "37")
     assert "offsets 0 to 1 of expired-0 are deleted" in ledger.apply(sql=changed, code=65)
     ledger.pay(4)
@@ -279,7 +284,7 @@ def test_a_rebuild_without_the_first_events_needs_consent(node):
 def test_declarations_that_are_refused(node):
     first, second = Ledger(node, "ping"), Ledger(node, "pong")
     first.apply("changes accounts")
-    second.apply("from changes.ping.accounts", "changes accounts")
+    second.apply("from changes.ping.accounts", "changes accounts", options=["--accept-loss"])
     assert "ping -> pong -> ping" in first.apply("from changes.pong.accounts", "changes accounts", code=65)
     assert "is reserved" in first.apply("changes accounts", "errors topic varve.access", code=65)
     assert "pong reads the changes" in node.run("projections", "drop", "ping", "--topics", code=65).stderr

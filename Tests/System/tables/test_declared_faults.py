@@ -44,7 +44,7 @@ def test_retention_waits_for_the_tables_and_for_their_snapshot(folder):
         for value in (1, 2, -1, 3, 4, 5):
             ledger.pay(value, account=account)
         ledger.stopped()
-        node.run("log", "topic", "alter", "held", "--retention-age=1s")
+        node.run("log", "topic", "alter", "held", "--retention-age=1s", "--accept-loss")
         wait("the expiry of the applied events", lambda: remaining()[0] >= 2)
         ledger.skip(2)
         expected = ledger.rows(5)
@@ -69,7 +69,7 @@ def test_tombstones_are_kept_for_a_snapshot_and_for_a_stopped_projection(folder)
         compacted, plain = Ledger(node, "compacted"), Ledger(node, "plain")
         node.run("log", "topic", "alter", "compacted", "--cleanup=compact")
         for ledger in (compacted, plain):
-            ledger.apply()
+            ledger.apply(options=["--accept-loss"])
             for value in (1, -1):
                 ledger.producer.produce(ledger.name, f'{{"id": "a", "v": {value}}}', key="a", headers={"ce_type": "Paid"})
             ledger.producer.flush(PATIENCE)
@@ -91,7 +91,7 @@ def test_an_older_snapshot_replaces_a_damaged_one_but_serves_no_rebuild(folder):
         ledger = Ledger(node, "older")
         node.run("log", "topic", "alter", "older", "--retention-age=3650d")
         ledger.pay(1, 2)
-        ledger.apply()
+        ledger.apply(options=["--accept-loss"])
         wait("a snapshot", lambda: clock.advance(3600) or snapshots(ledger))
         ledger.administer(AdminClient.delete_records, TopicPartition("older", 0, 2))
         ledger.pay(3)
@@ -117,7 +117,7 @@ def test_nodes_fetch_the_tables_whose_events_are_deleted(folder):
         ledger.pay(1, 2)
         ledger.pay(3, partition=1)
         ledger.apply()
-        ledger.administer(AdminClient.delete_records, TopicPartition("fetched", 0, 2))
+        ledger.delete_before(2)
         leader.wait_for_lines("snapshot taken", projection="fetched")
         ledger.pay(4, partition=1)
         ledger.pay(5)
@@ -135,7 +135,7 @@ def test_nodes_fetch_the_tables_whose_events_are_deleted(folder):
         ledger.node = leader
         ledger.pay(6, 7)
         expected = ledger.rows(7)
-        ledger.administer(AdminClient.delete_records, TopicPartition("fetched", 0, 5))
+        ledger.delete_before(5)
         wait("the next snapshot", lambda: len(snapshots(ledger)) == 2)
         third.launch()
         ledger.node = third
@@ -147,7 +147,7 @@ def test_a_snapshot_adopts_a_later_revision(folder):
         ledger, tables = Ledger(node, "later"), node.data / "projections/later"
         ledger.pay(1, 2)
         ledger.apply()
-        ledger.administer(AdminClient.delete_records, TopicPartition("later", 0, 2))
+        ledger.delete_before(2)
         node.wait_for_lines("snapshot taken")
         # The snapshot has the events of a later time.
         assert ledger.lines("query", "later", "accounts", "_as_of=2001-01-01T00:00Z", "_wait=30s") == []
@@ -172,7 +172,7 @@ def test_lost_tables_return_to_the_revision_that_was_in_use(folder):
         # This revision stops only after its swap.
         strict.apply(sql=ACCOUNTS.replace("31", "37"))
         strict.pay(-1)
-        restored.administer(AdminClient.delete_records, TopicPartition("restored", 0, 1))
+        restored.delete_before(1)
         node.wait_for_lines("snapshot taken", projection="restored")
         node.stop()
         damage(node.data / "projections/restored/restored.sqlite")
@@ -233,7 +233,7 @@ def test_a_backup_has_the_tables_in_postgresql_that_have_outlived_their_events(f
             for number in range(20):
                 ledger.pay(1, account=f"{number}" + "é" * 500)
             rows = ledger.rows(20)
-            node.run("log", "topic", "alter", "kept", "--retention-bytes=1")
+            node.run("log", "topic", "alter", "kept", "--retention-bytes=1", "--accept-loss")
             node.run("log", "retention", "kept", "--force")
             assert len(ledger.records("kept")) < 20
             create(node, place)

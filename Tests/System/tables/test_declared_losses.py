@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
 from ..harness import PATIENCE
@@ -21,7 +21,7 @@ def test_tables_that_cannot_be_rebuilt_are_replaced_only_with_consent(node):
     ledger, source = Ledger(node, "kept"), Ledger(node, "expiring")
     source.pay(1, 2, 3)
     ledger.apply("from expiring")
-    ledger.administer(AdminClient.delete_records, TopicPartition("expiring", 0, 2))
+    source.delete_before(2)
     assert "--accept-loss" in ledger.apply("from mistyped", code=65)
     error = node.run("replay", "--verify", "--projection", "kept", code=65).stderr
     assert "cannot be verified" in error and "--accept-loss" not in error
@@ -43,7 +43,7 @@ def test_the_earlier_file_returns_to_the_tables_in_use(node):
     ledger.apply()
     assert "offset 0" in ledger.apply("from added", sql=failing, code=65)
     assert ledger.apply() == "update"
-    ledger.administer(AdminClient.delete_records, TopicPartition("undone", 0, 2))
+    ledger.delete_before(2)
     assert "offset 2" in ledger.apply(sql=failing, options=["--accept-loss"], code=65)
     assert ledger.apply() == "update" and ledger.rows()["a"]["n"] == 3
 
@@ -66,7 +66,7 @@ def test_the_order_and_the_changes_are_protected(node):
         assert "in one partition" in node.run("log", "topic", "alter", *change.split(), code=64).stderr
     assert "publishes the changes" in node.run("log", "topic", "delete", "changes.ordered.accounts", "--yes", code=65).stderr
 
-    Ledger(node, "reader").apply("from changes.ordered.accounts")
+    Ledger(node, "reader").apply("from changes.ordered.accounts", options=["--accept-loss"])
     assert "reader reads the changes" in ledger.apply(code=65)
     assert "reader reads the changes" in node.run("projections", "drop", "ordered", code=65).stderr
     assert "compacted topic" in node.run("replay", "--projection", "reader").stderr
@@ -132,10 +132,10 @@ def lose_batches(node, topic, *texts):
 def test_a_repair_neither_costs_tables_that_cannot_be_rebuilt_nor_undoes_a_drop(folder):
     with new_node(folder).start() as node:
         gap, vanished, ended = (Ledger(node, name) for name in ("gap", "vanished", "ended"))
-        for name, ledger in {"gap": gap, "vanished": vanished}.items():
+        for ledger in (gap, vanished):
             ledger.pay(1, 2, 3)
             ledger.apply(sql=ACCOUNTS.replace("@on Paid", "@on *"))
-            ledger.administer(AdminClient.delete_records, TopicPartition(name, 0, 2))
+            ledger.delete_before(2)
         ended.apply()
         node.run("projections", "drop", "ended", "--tables")
         node.stop()

@@ -13,7 +13,7 @@ from ..console.browser import chromium
 from ..harness import ROOT, Node, run, wait
 from ..harness.postgres import Postgres
 from .bank import BANK, Bank, event
-from .http_client import ports
+from .http_client import Follower, ports
 
 TOKENS = principals(
     admin={"right": "manage"},
@@ -165,6 +165,20 @@ def test_a_revision_changes_no_decision(node):
     bank.declare(BANK + "-- @ignore Noted\n", -400)
     bank.append(event("a", "Noted", 0))
     assert bank.balances() == {"a": -12}
+
+
+def test_an_erasure_keeps_the_decisions_about_other_keys(node):
+    bank = Bank(node, "forgetting")
+    bank.append(event("a", "Opened", 5), event("b", "Opened", 0))
+    transfer = [event("b", "Received", 2), event("a", "Sent", 2)]
+    bank.append(*transfer, key="k")
+    node.run("log", "erase", "forgetting", "--key=a")
+    assert bank.append(*transfer, key="k")["repeated"] and bank.get("events/a")["events"] == []
+    follower = Follower(bank, {"table": "accounts"})
+    follower.connect()
+    bank.append(event("a", "Opened", 1, 0))
+    follower.until("put a")
+    assert {key: row["cents"] for key, row in follower.rows.items()} == bank.balances() == {"a": 1, "b": 2}
 
 
 def test_a_generated_client_reads_and_writes(folder):

@@ -64,7 +64,7 @@ def node(request, module_folder):
 
 def declare(node, name, source="open", event="* (id text)", errors="", code=0):
     (node.folder / f"{name}.sql").write_text(COPY.format(source=source, event=event, errors=errors))
-    return node.run("projections", "apply", f"{name}.sql", code=code).stderr
+    return node.run("projections", "apply", f"{name}.sql", "--accept-loss", code=code).stderr
 
 
 def assert_denied(node, *arguments):

@@ -56,7 +56,15 @@ struct NodeBackup {
     async throws
     -> Manifest
   {
-    try await BackupWriter.write(
+    var options = options
+    let snapshots = ReadModelDirectory(node.dataPath / ReadModelStorage.directoryName, files: files)
+    // Damaged declarations must not prevent a backup, which reports the damage.
+    if let history = try? await DeclarationHistory(in: log.events) {
+      options.erasureStamp = try await node.blocking { [log] in
+        try history.erasureStamp(of: log, snapshots: snapshots)
+      }
+    }
+    return try await BackupWriter.write(
       node.configuration.isInCluster ? .cluster : .node, origins: log.topics.map { "\($0.id)" },
       to: repository,
       options, time: node.loop.time

@@ -26,11 +26,13 @@ package enum LogAPI {
     let ifMissing: Bool
     /// For a change: the tag of the settings on which it is based.
     package var ifMatch: String?
+    /// For a change: allows settings after which a declared projection cannot be rebuilt.
+    let acceptLoss: Bool
 
-    package init(topic: String, _ change: TopicChange, ifMissing: Bool = false) {
+    package init(topic: String, _ change: TopicChange, ifMissing: Bool = false, acceptLoss: Bool = false) {
       self.topic = topic
       settings = Dictionary(uniqueKeysWithValues: change.texts.map { ($0.key, .string($0.text)) })
-      self.ifMissing = ifMissing
+      (self.ifMissing, self.acceptLoss) = (ifMissing, acceptLoss)
     }
 
     func change() throws -> TopicChange {

@@ -83,7 +83,7 @@ package enum TopicOperations {
     }
     // The comparison is a part of the change, so that no other change can come between them.
     let isStale = LockedValue(false)
-    try await log.alterTopic(name) { settings in
+    try await log.alterTopic(name, acceptsLoss: request.acceptLoss) { settings in
       let matches = settings.tag.satisfies(request.ifMatch)
       isStale.withLock { $0 = !matches }
       if matches { change.apply(to: &settings) }

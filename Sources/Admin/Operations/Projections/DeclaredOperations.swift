@@ -305,7 +305,7 @@ extension NodeCall {
     return try await node.running(DeclaredFeature.self).catalogue
   }
 
-  fileprivate func requireReading(_ topics: [TopicName]) throws {
+  func requireReading(_ topics: [TopicName]) throws {
     for topic in topics { try caller.require(.read, on: .topic(topic.text)) }
   }
 

@@ -118,13 +118,8 @@ package enum ProjectionAPI {
       (projection, table, holds) = (name.text, compared.live.table, compared.isSame)
       (rows, rowsReplayed) = (compared.live.rows, compared.replayed.rows)
       (digest, digestReplayed) = (compared.live.hash, compared.replayed.hash)
-      live = compared.difference.map { Self.row($0.left, $0.columns) }
-      replayed = compared.difference.map { Self.row($0.right, $0.columns) }
-    }
-
-    private static func row(_ values: [SQLValue]?, _ columns: [String]) -> String {
-      guard let values else { return "(missing)" }
-      return zip(columns, values).map { "\($0)=\($1.literal)" }.joined(separator: " ")
+      live = compared.difference.map { $0.left.map($0.text) ?? "(missing)" }
+      replayed = compared.difference.map { $0.right.map($0.text) ?? "(missing)" }
     }
   }
 
@@ -170,5 +165,11 @@ extension SQLValue {
     case .text(let text): .string(text)
     case .bytes(let bytes): .string("\\x" + Hex.encode(bytes.readable))
     }
+  }
+}
+
+extension TableDifference {
+  func text(of row: [SQLValue]) -> String {
+    zip(columns, row).map { "\($0)=\($1.literal)" }.joined(separator: " ")
   }
 }

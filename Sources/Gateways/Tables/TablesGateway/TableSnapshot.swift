@@ -107,7 +107,7 @@ struct TableSnapshot: Sendable {
     // Compaction may remove a record for the sake of one beyond the goal, so the last pass must find no gap.
     var hasGap = true
     while exchange(&hasGap, with: false) {
-      let goal = try await table.lastCommit()
+      let (goal, purgedEnd) = (try await table.lastCommit(), table.partition.progress.purgedEnd)
       while snapshot.next < goal.next {
         let (changes, next) = try await table.changes(in: snapshot.next..<goal.next)
         try await service.compute {
@@ -124,6 +124,9 @@ struct TableSnapshot: Sendable {
         (hasGap, snapshot.next) = (hasGap || changes.count < next - snapshot.next, next)
       }
       snapshot.positions = goal.positions
+      if table.partition.progress.purgedEnd != purgedEnd {
+        throw TablesError.busy("deletions were removed from the change topic while its rows were read")
+      }
     }
     var last: Int64 = 0
     while var row = try rows.value.run(

@@ -45,6 +45,7 @@ public struct AdmittedBatch: Sendable {
     header.maxTimestamp = latest
     // Only compaction decides when tombstones are removed.
     header.attributes.hasDeleteHorizon = false
+    header.attributes.hasErasedRecords = false
     self.batch = header == batch.header ? batch : batch.replacingHeader(with: header)
     self.keyless = keyless
     payloadBytes = payload.count

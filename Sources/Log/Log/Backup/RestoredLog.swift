@@ -100,7 +100,7 @@ public struct RestoredPartition: Sendable {
         bytes.consume(header.totalBytes)
         continue
       }
-      if header.nextOffset - end != header.recordCount { sparseEnd = header.nextOffset }
+      if header.lacksRecords(from: end) { sparseEnd = header.nextOffset }
       if header.nextOffset > moment {
         sparseEnd = moment
       } else {

@@ -106,6 +106,7 @@ final class SegmentRebuild: @unchecked Sendable {
     let isShort = written < next && !gaps.allow(LogOffset(next), after: LogOffset(written))
     let last = isShort ? try RecordBatch(read: [], before: next) : nil
     try await partition.onPool { [self] () throws(FileError) in
+      try directory.removeErasureMark()
       if let last { try append(last) }
       try output.finish(at: partition.shared.time.wall)
       if isSparse { try partition.table.announceCompaction(before: next) }

@@ -53,6 +53,11 @@
     self.recordCount = recordCount
   }
 
+  /// True if an offset from `start` to the end of the batch has no record, for another reason than an erasure.
+  public func lacksRecords(from start: Int64) -> Bool {
+    start < baseOffset || recordCount <= lastOffsetDelta && !attributes.hasErasedRecords
+  }
+
   // MARK: Bytes
 
   /// Parses and validates the header at the beginning of `bytes`, except for the checksum, which needs the
@@ -210,6 +215,13 @@
   public var hasDeleteHorizon: Bool {
     get { rawValue & 0x40 != 0 }
     set { set(0x40, newValue) }
+  }
+
+  /// The records that the batch lacks were erased on request, and are not lost. Kafka does not use this bit.
+  @inlinable
+  public var hasErasedRecords: Bool {
+    get { rawValue & 0x4000 != 0 }
+    set { set(0x4000, newValue) }
   }
 
   @inlinable

@@ -27,6 +27,11 @@ struct BatchFilter {
   /// tombstone, or a commit marker.
   private(set) var purgedEnd: Int64 = 0
 
+  /// Tombstones before this offset are removed, however young they are.
+  var erasedEnd: Int64 = 0
+  /// If it is set, the filter removes these records and changes nothing else.
+  private(set) var isErased: RecordErasure.Predicate?
+
   private let context = CompressionContext()
 
   init(
@@ -40,6 +45,13 @@ struct BatchFilter {
     self.lowestPosition = lowestPosition
     self.producers = producers
     self.aborted = aborted
+  }
+
+  init(erasing isErased: @escaping RecordErasure.Predicate) {
+    self.init(
+      keys: CompactionKeys(keysMaximum: 1), end: 0, now: 0, tombstoneMilliseconds: 0, lowestPosition: 0,
+      producers: ProducerTable(entriesMaximum: 1))
+    self.isErased = isErased
   }
 
   enum BatchAction {
@@ -56,6 +68,7 @@ struct BatchFilter {
   mutating func evaluate(
     _ batch: RecordBatch, mustStay: Bool, bytesMaximum: Int
   ) throws(RecordError) -> BatchAction {
+    if isErased != nil { return try erase(from: batch, bytesMaximum: bytesMaximum) }
     var header = batch.header
     let mustStay = mustStay || isRemembered(header)
     if header.attributes.isControl {
@@ -69,6 +82,7 @@ struct BatchFilter {
     if aborted.contains(header) { return mustStay ? .changed(try empty(header)) : .gone }
     let payload = try batch.payload()
     let selection = try select(header, payload)
+    if selection.count < header.recordCount { header.attributes.hasErasedRecords = false }
     if selection.tombstones > 0 {
       let isPending = header.attributes.hasDeleteHorizon && header.baseTimestamp > now
       nextHorizon = min(nextHorizon ?? .max, isPending ? header.baseTimestamp : now + tombstoneMilliseconds)
@@ -88,6 +102,19 @@ struct BatchFilter {
       // The segment's 32-bit positions are exhausted: the next pass sets the delete horizon.
       if selection.count == header.recordCount { return .unchanged }
     }
+    let changed = try sealed(header, selection, payload: selection.copied(from: payload))
+    if changed.bytes.count > bytesMaximum { throw .lengthOutOfRange(changed.header.batchLength) }
+    return .changed(changed)
+  }
+
+  private mutating func erase(from batch: RecordBatch, bytesMaximum: Int) throws(RecordError) -> BatchAction {
+    var header = batch.header
+    if header.attributes.isControl || header.recordCount == 0 { return .unchanged }
+    let payload = try batch.payload()
+    let selection = try select(header, payload)
+    if selection.count == header.recordCount { return .unchanged }
+    header.attributes.hasErasedRecords = true
+    if selection.count == 0 { return .changed(try empty(header)) }
     let changed = try sealed(header, selection, payload: selection.copied(from: payload))
     if changed.bytes.count > bytesMaximum { throw .lengthOutOfRange(changed.header.batchLength) }
     return .changed(changed)
@@ -144,10 +171,14 @@ struct BatchFilter {
       let range = start..<records.byteCount
       start = range.upperBound
       var stays = true
-      // Records without a key were appended before the topic was compacted, and are kept.
-      if let key = record.key {
+      if let isErased {
+        stays = !isErased(record)
+      } else if let key = record.key {
+        // Records without a key were appended before the topic was compacted, and are kept.
         if let latest = keys.latest(of: key), latest > record.offset {
           stays = false
+        } else if record.value == nil && record.offset < min(end, erasedEnd) {
+          (stays, purgedEnd) = (false, record.offset + 1)
         } else if record.value == nil && isPastHorizon && record.offset < end {
           stays = record.offset >= lowestPosition
           if stays { heldBack += 1 } else { purgedEnd = record.offset + 1 }

@@ -6,6 +6,17 @@ extension EventLog {
   /// The topics whose retention and compaction a repair or a restore has suspended.
   public var heldTopics: [TopicName] { state.withLock { $0.held }.sorted() }
 
+  /// Ends the suspension of a topic's retention and compaction on this node.
+  public func resumeMaintenance(of name: TopicName) async throws(LogError) {
+    try await withLock { () throws(LogError) in try await self.removeHold(of: name) }
+  }
+
+  func removeHold(of name: TopicName) async throws(LogError) {
+    guard state.withLock({ $0.held.contains(name) }) else { return }
+    try await changeDirectories { directories throws(FileError) in try directories.removeHold(of: name) }
+    state.withLock { _ = $0.held.remove(name) }
+  }
+
   /// Rolls old segments, closes idle files, reopens partitions that stopped for lack of space or descriptors,
   /// and runs retention and compaction where they are due.
   func runMaintenance() {
@@ -123,16 +134,9 @@ extension EventLog {
     // The horizon that a tombstone gets must count from the present, even if `now` is far behind it.
     settings.tombstoneRetention += .seconds(max(0, shared.time.wall.milliseconds - now) / 1000)
     let part = maintain(partition) { history throws(LogError) in
-      try PartitionCompaction(
-        table: partition.table, settings: settings, now: now,
-        lowest: lowestPosition(in: partition), producers: partition.queue.withLock { $0.producers },
-        keysMaximum: configuration.compactionKeysMaximum, isRequested: isRequested,
-        replicaLimit: compactionLimit(of: partition),
-        clusterTime: shared.replica == nil ? nil : shared.time.wall,
-        shouldStop: { self.mustStop(partition) },
-        runShortJobs: { self.shared.scheduler.runShortJobs() },
-        onReplace: { partition.metrics.compactedBytes.increment(by: UInt64($0)) }
-      ).run(&history)
+      var pass = compaction(of: partition, settings, now: now)
+      pass.isRequested = isRequested
+      return try pass.run(&history)
     }
     if case .failure(.damaged(let damage))? = part, let file = SegmentFileName.parse(damage.segment.name),
       file.kind == .txnindex
@@ -153,11 +157,24 @@ extension EventLog {
     return part
   }
 
+  func compaction(of partition: Partition, _ settings: TopicSettings, now: Int64) -> PartitionCompaction {
+    PartitionCompaction(
+      table: partition.table, settings: settings, now: now,
+      lowest: lowestPosition(in: partition), producers: partition.queue.withLock { $0.producers },
+      keysMaximum: configuration.compactionKeysMaximum,
+      replicaLimit: compactionLimit(of: partition),
+      clusterTime: shared.replica == nil ? nil : shared.time.wall,
+      shouldStop: { self.mustStop(partition) },
+      runShortJobs: { self.shared.scheduler.runShortJobs() },
+      onReplace: { partition.metrics.compactedBytes.increment(by: UInt64($0)) }
+    )
+  }
+
   // MARK: On the scheduler's thread
 
   /// Runs `body` for every partition of a topic, or of all topics, on the scheduler's thread. Throws the
   /// first error after all partitions were processed.
-  private func onScheduler<Part: Sendable>(
+  func onScheduler<Part: Sendable>(
     _ topic: TopicName?, _ body: @escaping @Sendable (EventLog, Partition) -> Result<Part, LogError>?
   ) async throws(LogError) -> [Part] {
     let selected = try selectedPartitions(topic)

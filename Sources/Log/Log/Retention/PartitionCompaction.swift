@@ -8,7 +8,7 @@ import Runtime
 /// that tests can simulate a crash at every step.
 struct PartitionCompaction {
   let table: SegmentTable
-  let settings: TopicSettings
+  var settings: TopicSettings
   /// In milliseconds since 1970.
   let now: Int64
   /// The lowest consumer position in the partition.
@@ -29,7 +29,11 @@ struct PartitionCompaction {
   var onReplace: (Int) -> Void = { _ in }
 
   /// Nil if no pass is due.
-  func run(_ history: inout PartitionMaintenance.History) throws(LogError) -> CompactionReport.Part? {
+  ///
+  /// - Parameter erasedEnd: the offset before which no tombstone stays.
+  func run(_ history: inout PartitionMaintenance.History, erasedEnd: Int64 = 0) throws(LogError)
+    -> CompactionReport.Part?
+  {
     try resume(&history)
     guard settings.cleanup.compacts else { return nil }
     let plan = CompactionPlan(
@@ -49,6 +53,7 @@ struct PartitionCompaction {
       keys: keys, end: end, now: now, tombstoneMilliseconds: settings.tombstoneRetention.boundedMilliseconds,
       lowestPosition: lowest?.position.value ?? .max, producers: producers,
       aborted: table.abortedTransactions)
+    filter.erasedEnd = erasedEnd
     var wasStopped = false
     for group in plan.groups(before: end, segmentBytesMaximum: settings.segmentBytes) {
       runShortJobs()
@@ -64,6 +69,33 @@ struct PartitionCompaction {
     part.heldBackTombstones = filter.heldBack
     if filter.heldBack > 0 { part.heldBack = lowest.map { RetentionBlocker($0) } }
     return part
+  }
+
+  /// Carries out an erasure in the sealed segments, and stores its mark. Returns false if the erasure is not complete.
+  func erase(_ erasure: RecordErasure, _ history: inout PartitionMaintenance.History) throws(LogError) -> Bool
+  {
+    try resume(&history)
+    let mark = try LogError.wrapFileErrors { () throws(FileError) in try table.directory.erasureMark() }
+    let segments = table.segments
+    guard mark == erasure.previousMark, let end = segments.first(where: { $0.base >= erasure.end })?.base
+    else { return false }
+    switch erasure.selection {
+    case .outdated:
+      var pass = self
+      (pass.settings.compactionLag, pass.isRequested, pass.replicaLimit) = (.zero, true, end)
+      guard try pass.run(&history, erasedEnd: erasure.end)?.isPartial == false else { return false }
+    case .records(let isErased):
+      var filter = BatchFilter(erasing: isErased)
+      var part = CompactionReport.Part(partition: table.directory.partition, compactedEnd: .zero)
+      for (segment, next) in zip(segments, segments.dropFirst()) where segment.base < end {
+        runShortJobs()
+        try checkEnd(of: segment)
+        let group = CompactionPlan.Group(segments: [segment], range: segment.base..<next.base)
+        guard try compact(group, &filter, &history, &part) else { return false }
+      }
+    }
+    do throws(FileError) { try table.directory.storeErasureMark(erasure.mark) } catch { throw .file(error) }
+    return true
   }
 
   private func resume(_ history: inout PartitionMaintenance.History) throws(LogError) {
@@ -151,7 +183,10 @@ struct PartitionCompaction {
       case .changed: break
       }
     }
-    do throws(FileError) { try table.announceCompaction(before: group.range.upperBound) } catch {
+    do throws(FileError) {
+      // An erasure leaves no gaps, so a gap still shows damage.
+      if filter.isErased == nil { try table.announceCompaction(before: group.range.upperBound) }
+    } catch {
       throw .file(error)
     }
     let heldBack = filter

@@ -19,6 +19,29 @@ extension TopicSettings {
   }
 }
 
+/// A way in which a topic loses records.
+public enum RecordRemoval: Sendable {
+  case compaction, deletion
+}
+
+extension TopicSettings {
+  public var expiresEvents: Bool { cleanup.deletes && (retentionAge != nil || retentionBytes != nil) }
+
+  /// The settings that remove records which the former settings would keep.
+  func removals(since old: TopicSettings) -> [(key: String, removal: RecordRemoval)] {
+    func isLowered<Limit: Comparable>(_ limit: Limit?, from former: Limit?) -> Bool {
+      guard cleanup.deletes, let limit else { return false }
+      return !old.cleanup.deletes || former.map { limit < $0 } ?? true
+    }
+    let rules: [(Bool, String, RecordRemoval)] = [
+      (cleanup.compacts && !old.cleanup.compacts, "cleanup", .compaction),
+      (isLowered(retentionAge, from: old.retentionAge), "retention_age", .deletion),
+      (isLowered(retentionBytes, from: old.retentionBytes), "retention_bytes", .deletion),
+    ]
+    return rules.filter(\.0).map { (key: $0.1, removal: $0.2) }
+  }
+}
+
 extension TopicName {
   /// The beginning of the names of the topics with a declared projection's order of events. They are complete topics too.
   public static let orderPrefix = "varve.order."
@@ -48,6 +71,30 @@ extension EventLog {
         topic: name.text, key: obstacle.key,
         reason: "tables are computed from this topic, so it keeps all events unchanged and in "
           + (isPartitioned ? "the partitions that it was created with" : "one partition"))
+    }
+  }
+
+  /// Refuses new settings of a topic after which a declared projection could not be rebuilt.
+  public func requireRebuilds(from name: TopicName, with settings: TopicSettings) async throws(LogError) {
+    for (key, removal) in settings.removals(since: try topic(name).settings) {
+      guard let reason = await objection(to: removal, in: name) else { continue }
+      throw .invalidSetting(
+        topic: name.text, key: key,
+        reason:
+          "\(reason); `varve log erase` removes one key, and `varve log topic alter` with --accept-loss makes this change anyway"
+      )
+    }
+  }
+
+  /// The reason why a topic must keep the records that a removal would take; nil if no projection needs the records.
+  public func objection(to removal: RecordRemoval, in name: TopicName) async -> String? {
+    do {
+      let names = try await configuration.dependents(self, name, removal)
+      return names.isEmpty
+        ? nil
+        : "the tables of \(names.joined(separator: ", ")) could not be rebuilt without the removed events"
+    } catch {
+      return "declared projections may need the events, and their list cannot be read: \(error)"
     }
   }
 

@@ -17,6 +17,10 @@ public final class EventLog: Sendable {
     public var completeTopics: Set<String> = []
     /// Those of `completeTopics` that may be created with several partitions.
     public var partitionedTopics: Set<String> = []
+    /// Returns the projections that could not be rebuilt after a removal of records from a topic.
+    public var dependents: @Sendable (EventLog, TopicName, RecordRemoval) async throws -> [String] = {
+      _, _, _ in []
+    }
     /// Period of rolling, retention and compaction.
     public var maintenanceInterval: Duration = .seconds(30)
     /// Keys in one compaction pass; partitions with more need several. A pass with this many keys uses up to
@@ -331,11 +335,13 @@ extension EventLog {
   }
 
   /// Changes a topic's settings. The number of partitions can only increase.
+  ///
+  /// - Parameter acceptsLoss: allows settings after which a projection cannot be rebuilt.
   @discardableResult
   public func alterTopic(
-    _ name: TopicName, _ change: @Sendable (inout TopicSettings) -> Void
+    _ name: TopicName, acceptsLoss: Bool = false, _ change: @Sendable (inout TopicSettings) -> Void
   ) async throws(LogError) -> Topic {
-    try await changeSettings(of: name) { settings in
+    try await changeSettings(of: name, acceptsLoss: acceptsLoss) { settings in
       let projection = settings.guardedBy
       change(&settings)
       settings.guardedBy = projection
@@ -347,7 +353,9 @@ extension EventLog {
     _ = try await changeSettings(of: name) { $0.guardedBy = projection }
   }
 
-  private func changeSettings(of name: TopicName, _ change: @Sendable (inout TopicSettings) -> Void)
+  private func changeSettings(
+    of name: TopicName, acceptsLoss: Bool = false, _ change: @Sendable (inout TopicSettings) -> Void
+  )
     async throws(LogError) -> Topic
   {
     try await changeTopics { () throws(LogError) in
@@ -362,6 +370,7 @@ extension EventLog {
           reason: "it cannot be decreased from \(old.settings.partitions)")
       }
       if settings == old.settings { return try self.topic(name) }
+      if !acceptsLoss { try await self.requireRebuilds(from: name, with: settings) }
       var entry = old
       (entry.settings, entry.revision) = (settings, old.revision + 1)
       let topic = try await self.set(entry, keeping: try self.topic(name).partitions)
@@ -371,17 +380,6 @@ extension EventLog {
       if isCorrection { try await self.removeHold(of: name) }
       return topic
     }
-  }
-
-  /// Ends the suspension of a topic's retention and compaction on this node.
-  public func resumeMaintenance(of name: TopicName) async throws(LogError) {
-    try await withLock { () throws(LogError) in try await self.removeHold(of: name) }
-  }
-
-  private func removeHold(of name: TopicName) async throws(LogError) {
-    guard state.withLock({ $0.held.contains(name) }) else { return }
-    try await changeDirectories { directories throws(FileError) in try directories.removeHold(of: name) }
-    state.withLock { _ = $0.held.remove(name) }
   }
 
   /// Deletes a topic with its records and consumer positions. It needs no free space.
@@ -515,7 +513,8 @@ extension EventLog {
     }
   }
 
-  func withLock<Result: Sendable>(
+  /// Runs `body` while no topic changes.
+  package func withLock<Result: Sendable>(
     _ body: () async throws(LogError) -> Result
   ) async throws(LogError) -> Result {
     await mutex.lock()

@@ -25,6 +25,7 @@ enum LogCommands {
           .command(ConsumerListCommand.self), .command(ConsumerCommitCommand.self),
           .command(ConsumerRemoveCommand.self),
         ]),
-      .command(RetentionCommand.self), .command(CompactCommand.self), .command(MigrateCommand.self),
+      .command(RetentionCommand.self), .command(CompactCommand.self), .command(EraseCommand.self),
+      .command(MigrateCommand.self),
     ])
 }

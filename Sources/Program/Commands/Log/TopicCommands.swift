@@ -67,18 +67,23 @@ struct TopicAlterCommand: DataCommand {
 
   var target = LogTargetOptions()
   var change = TopicChange()
+  var acceptsLoss = false
   var topic = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.target)
     arguments.group(\.change)
+    arguments.flag(
+      "accept-loss", \.acceptsLoss,
+      "Compact or delete events even if a declared projection needs them for a rebuild.")
     arguments.argument("TOPIC", \.topic, .topic, "Name of the topic.")
     arguments.rule("alter needs at least one setting to change") { $0.change != TopicChange() }
   }
 
   func execute(_ console: Console) async throws {
     try await target.call(
-      TopicOperations.alter, LogAPI.TopicSettingsRequest(topic: topic, change), .change(), console)
+      TopicOperations.alter, LogAPI.TopicSettingsRequest(topic: topic, change, acceptLoss: acceptsLoss),
+      .change(), console)
     try console.print("topic \(topic) altered")
   }
 }

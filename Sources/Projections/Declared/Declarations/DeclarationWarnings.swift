@@ -26,6 +26,20 @@ extension Declaration {
     return Diagnostic.list(.warning, found, in: text)
   }
 
+  /// False if the rows are a function of the last record of each key of a topic, so that compaction keeps all that a rebuild needs.
+  public func needsHistory(of topic: TopicName) -> Bool {
+    // The version of a key counts its events.
+    if topic == guardedTopic { return true }
+    let reading = handlers.filter { $0.selector.reads(topic) }
+    if reading.isEmpty || !topics.contains(topic) { return false }
+    // A record that leaves a table as it is would replace the record from which that table has its row.
+    let written = Dictionary(grouping: reading, by: \.label).values.map { group in
+      Set(group.flatMap(\.statements).compactMap { $0.write?.table })
+    }
+    let takesEveryType = ignoredTypes.isEmpty && reading.contains { $0.selector.events == .others }
+    return !takesEveryType || Set(written).count > 1 || !warnings(compactedTopics: [topic]).isEmpty
+  }
+
   /// Recognizes the usual ways to make a row a function of the last record of its key.
   private func survivesCompaction(
     _ statement: CheckedStatement, _ words: [String], of selector: EventSelector

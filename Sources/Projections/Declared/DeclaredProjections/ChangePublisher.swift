@@ -111,6 +111,8 @@ final class ChangePublisher {
     hasStamp = state.values[TablesState.Key.changes(of: relation.name)] == stamp
   }
 
+  var isReconciled: Bool { topic != nil && mark.stamp == stamp }
+
   /// Publishes the differences between the table and the topic if there may be any, and returns their number. Call it between
   /// transactions.
   func reconcile(at positions: Positions) async throws -> Int {

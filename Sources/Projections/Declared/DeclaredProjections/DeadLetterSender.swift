@@ -6,7 +6,7 @@ import Projections
 /// Copies rejected events to a topic, once each. `varve_rejects` is its queue, and the positions of a consumer say how far it is.
 struct DeadLetterSender {
   private static let (pageEvents, appendBytes) = (1000, 256 << 10)
-  private static let topicHeader = "varve_topic_id"
+  static let topicHeader = "varve_topic_id"
 
   let projection: ProjectionName
   let topic: TopicName

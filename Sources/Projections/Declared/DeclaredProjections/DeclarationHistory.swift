@@ -7,6 +7,7 @@ import Protobuf
 
 typealias ProjectionDeclared = Varve_Declarations_V1_ProjectionDeclared
 typealias ProjectionDropped = Varve_Declarations_V1_ProjectionDropped
+typealias RejectsCopied = Varve_Declarations_V1_RejectsCopied
 typealias RevisionActivated = Varve_Declarations_V1_RevisionActivated
 
 /// A reason why a declared projection cannot be changed, or cannot continue.
@@ -16,6 +17,8 @@ public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible
   private(set) var isLoss = false
   /// The event that has exceeded a limit of time or memory, if that is the reason.
   public internal(set) var event: ProjectionFailure?
+  /// The end of the events that compaction has removed before this node has applied them, if that is the reason.
+  var compactedEnd: ConsistencyToken?
 
   init(_ message: String, hint: String? = nil) { (self.message, self.hint) = (message, hint) }
 
@@ -115,6 +118,8 @@ public struct DeclarationHistory: Sendable {
     fileprivate(set) var lostRecords = 0
     /// The number of the newest revision that the leader has had in use; 0 if there is none.
     fileprivate(set) var activated = 0
+    /// The tables of revisions before this one may have rows from erased events.
+    fileprivate(set) var erasedBefore = 0
 
     public var latest: Revision { revisions[revisions.count - 1] }
     public var isDropped: Bool { drop != nil }
@@ -122,6 +127,7 @@ public struct DeclarationHistory: Sendable {
     /// True if a revision must not be served, given the number of the active one. A rebuild of the same file hides nothing.
     func isReplaced(_ revision: Revision, by active: Int) -> Bool {
       if revision.number >= active { return false }
+      if revision.number < erasedBefore && erasedBefore <= active { return true }
       let later = revisions.filter { $0.number > revision.number && $0.number <= active }
       return later.last?.number != active
         || later.contains { !$0.text.utf8.elementsEqual(revision.text.utf8) }
@@ -134,6 +140,9 @@ public struct DeclarationHistory: Sendable {
   static var partition: PartitionID { get throws { PartitionID(try TopicName(topicText), 0) } }
 
   public private(set) var entries: [ProjectionName: Entry] = [:]
+  private(set) var erasures: [ErasureStep] = []
+  /// The topics to which each projection has ever sent rejected events.
+  private(set) var letterTopics: [ProjectionName: Set<String>] = [:]
   private(set) var next = LogOffset.zero
   private(set) var lostRecords = 0
 
@@ -144,6 +153,20 @@ public struct DeclarationHistory: Sendable {
   /// The latest revisions of the projections that are not dropped, by name.
   public var declared: [Revision] {
     entries.values.filter { !$0.isDropped }.map(\.latest).sorted { $0.name < $1.name }
+  }
+
+  /// The projections that could not be rebuilt after a removal of records, for `EventLog.Configuration.dependents`.
+  @Sendable public static func dependents(in log: EventLog, of topic: TopicName, _ removal: RecordRemoval)
+    async throws -> [String]
+  {
+    try await DeclarationHistory(in: log.events).entries.filter { _, entry in
+      try !entry.isDropped
+        && entry.revisions.contains { revision in
+          guard revision.number >= min(entry.activated, entry.latest.number), revision.topics.contains(topic)
+          else { return false }
+          return try removal == .deletion || revision.parse().needsHistory(of: topic)
+        }
+    }.keys.map(\.text).sorted()
   }
 
   /// The projections whose declarations a repair has removed. They are recognized by the positions that they have left.
@@ -194,7 +217,16 @@ public struct DeclarationHistory: Sendable {
       let topics = Set(revision.topics).union(entries[revision.name]?.allTopics ?? [])
       entries[revision.name] = Entry(
         revisions: (earlier?.revisions ?? []) + [revision], allTopics: topics,
-        activated: earlier?.activated ?? 0)
+        activated: earlier?.activated ?? 0, erasedBefore: entries[revision.name]?.erasedBefore ?? 0)
+      if !event.deadLetters.isEmpty { letterTopics[revision.name, default: []].insert(event.deadLetters) }
+    } else if let event = try RejectsCopied(record), let name = ProjectionName(event.projection) {
+      letterTopics[name, default: []].insert(event.topic)
+    } else if let step = try ErasureStep(record) {
+      erasures.append(step)
+      for name in step.projections.compactMap({ ProjectionName($0) }) {
+        let number = nextNumber(of: name)
+        entries[name]?.erasedBefore = number
+      }
     } else if let event = try RevisionActivated(record), let name = ProjectionName(event.projection) {
       entries[name]?.activated = Int(event.revision)
     } else if let event = try ProjectionDropped(record), let name = ProjectionName(event.projection) {

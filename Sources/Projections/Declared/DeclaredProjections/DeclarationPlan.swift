@@ -98,7 +98,7 @@ public struct DeclarationPlan: Sendable {
         throw DeclaredProjectionError(
           "there is no topic \(topic)", hint: "start the feature or the projection that writes it first")
       }
-      warnings.append("there is no topic \(topic) yet, so it is created with the default settings")
+      warnings.append("there is no topic \(topic) yet, so it is created, and keeps all its events")
     }
     if let lost, !options.rebuilds, lost.text.utf8.elementsEqual(declaration.text.utf8) {
       (action, restored, keptSources) = (.update, lost, lost.event.sources)
@@ -111,8 +111,8 @@ public struct DeclarationPlan: Sendable {
           "apply the former file unchanged if a repair has removed it, or choose another name; with --accept-loss, new tables are built from the events that remain"
       )
     }
-    let compacted = Set(log.topics.filter(\.settings.cleanup.compacts).map(\.name))
-    if action == .rebuild, !declaration.warnings(compactedTopics: compacted).isEmpty {
+    try requireLastingSources(in: log)
+    if action == .rebuild, !log.compactedHistory(of: declaration).isEmpty {
       warnings.append(
         "\(name) reads a compacted topic, so the new tables may lack the effects of removed events; the old generation is kept"
       )
@@ -128,6 +128,27 @@ public struct DeclarationPlan: Sendable {
           "\(name) has a retention limit: once it has deleted events, these tables cannot be rebuilt or verified"
         )
       }
+    }
+  }
+
+  /// Refuses a topic that removes events which a rebuild needs, unless that was accepted for the previous revision.
+  func requireLastingSources(in log: EventLog) throws {
+    if options.acceptsLoss || restored != nil { return }
+    // A stored file that this release cannot parse must not prevent its correction.
+    let former = try? base?.parse()
+    let accepted = former.map(log.compactedHistory) ?? []
+    if let topic = log.compactedHistory(of: declaration).first(where: { !accepted.contains($0) }) {
+      throw DeclaredProjectionError(
+        "\(topic) is compacted, so the tables of \(declaration.name) could not be rebuilt",
+        hint:
+          "only `@on *` with an upsert of whole rows by :_key, and `@on null` with their deletion, need no earlier events; "
+          + "with --accept-loss, the file is applied anyway")
+    }
+    for topic in declaration.topics where log.hasTopic(topic) && base?.topics.contains(topic) != true {
+      guard try log.topic(topic).settings.expiresEvents else { continue }
+      throw DeclaredProjectionError(
+        "\(topic) has a retention limit, so the tables of \(declaration.name) could not be rebuilt",
+        hint: "remove the limit with `varve log topic alter`; with --accept-loss, the file is applied anyway")
     }
   }
 
@@ -235,7 +256,7 @@ public struct DeclarationPlan: Sendable {
     return try Self.loss(of: previous.latest, log)
   }
 
-  private static func loss(of tables: TablesState, _ log: EventLog) throws -> String? {
+  static func loss(of tables: TablesState, _ log: EventLog) throws -> String? {
     let order = tables.revision.orderTopic
     if tables.orderOffset > 0 && !log.hasTopic(order) { return "the topic \(order) was deleted" }
     return try tables.loss ?? loss(of: tables.revision, log)
@@ -243,6 +264,7 @@ public struct DeclarationPlan: Sendable {
 
   private static func loss(of revision: Revision, _ log: EventLog) throws -> String? {
     if let topic = try revision.deletedTopic(in: log) { return "the topic \(topic) was deleted" }
+    if log.hasCompactedAway(eventsOf: revision) { return "its compacted topic may lack events" }
     let topics = (revision.topics + [revision.orderTopic]).filter(log.hasTopic)
     return try topics.flatMap { try log.topic($0).partitions }.compactMap {
       try loss(in: $0, from: revision.start[$0.id] ?? 0, acceptedEnd: revision.acceptedEnds[$0.id] ?? 0)
@@ -285,6 +307,7 @@ public struct DeclarationPlan: Sendable {
     )
     (event.actor, event.timeMs) = (actor, context.time.wall.milliseconds)
     event.stopsAtUnknownTypes = context.settings.stopsAtUnknownTypes
+    event.deadLetters = declaration.errorPolicy.deadLetters?.text ?? ""
     event.reservedPrefixes = context.settings.reserved.topicPrefixes
     event.revision = Int32(clamping: context.history.withLock { $0.nextNumber(of: declaration.name) })
     event.sources = try declaration.topics.sorted().map { name in
@@ -307,6 +330,8 @@ public struct DeclarationPlan: Sendable {
       event.guardedFrom =
         try (isComplete ? guardedFrom : nil) ?? context.log.partition(PartitionID(topic, 0)).nextOffset.value
     }
+    // No revision returns to tables with erased events.
+    event.buildRevision = max(event.buildRevision, Int32(clamping: previous?.erasedBefore ?? 0))
     for (partition, end) in passedGaps {
       for index in event.sources.indices where event.sources[index].topic == partition.topic.text {
         // The partition may have been added later.

@@ -21,7 +21,7 @@ public final class DeclarationRegistry: TableRegistry {
   let context: DeclaredContext
   private let state = LockedValue(State())
   private let refreshing = AsyncMutex()
-  private let changing = AsyncMutex()
+  let changing = AsyncMutex()
 
   public init(
     _ settings: DeclaredSettings, log: EventLog, engine: ProjectionEngine, on loop: EventLoop, logger: Logger,
@@ -236,13 +236,11 @@ public final class DeclarationRegistry: TableRegistry {
         throw DeclaredProjectionError("\(error)")
       }
     }
-    if let topic = declaration.guardedTopic {
-      if !log.hasTopic(topic) { try await log.addTopic(topic, TopicSettings()) }
-      try await log.setGuard(of: topic, to: declaration.name.text)
-    }
-    for topic in plan.missingTopics where !log.hasTopic(topic) {
-      try await log.addTopic(topic, log.topicDefaults)
-    }
+    var complete = log.topicDefaults
+    (complete.cleanup, complete.retentionAge, complete.retentionBytes) = (.delete, nil, nil)
+    if declaration.guardedTopic != nil { (complete.partitions, complete.timestampType) = (1, .createTime) }
+    for topic in plan.missingTopics { try await log.addTopic(topic, complete) }
+    if let topic = declaration.guardedTopic { try await log.setGuard(of: topic, to: declaration.name.text) }
     let revision = try plan.revision(by: actor, context)
     // The running projection would remove the positions below, until it knows the new revision.
     let running = self[declaration.name]
@@ -257,7 +255,9 @@ public final class DeclarationRegistry: TableRegistry {
         try await log.commit(consumer, partition, position: LogOffset(end))
       }
     }
-    try await append(try revision.event.record(of: declaration.name))
+    try await append([try revision.event.record(of: declaration.name)]) {
+      try plan.requireLastingSources(in: log)
+    }
     return revision
   }
 
@@ -270,7 +270,7 @@ public final class DeclarationRegistry: TableRegistry {
     for (name, number) in unrecordedActivations {
       var event = RevisionActivated()
       (event.projection, event.revision) = (name.text, Int32(clamping: number))
-      try await append(try event.record(of: name))
+      try await append([try event.record(of: name)])
     }
     try await correctGuards()
   }
@@ -321,7 +321,7 @@ public final class DeclarationRegistry: TableRegistry {
     try await passOnSources(of: topics, in: name)
     var event = ProjectionDropped()
     (event.projection, event.actor, event.deletesTables) = (name.text, actor, deletesTables)
-    try await append(try event.record(of: name))
+    try await append([try event.record(of: name)])
     try await correctGuards()
     for topic in topics { try await context.log.deleteTopic(topic) }
   }
@@ -337,18 +337,46 @@ public final class DeclarationRegistry: TableRegistry {
       throw DeclaredProjectionError(
         "\(projection.name) reads \(topic), and would reject the events again", hint: "choose another topic")
     }
+    try await recordLetters(of: projection.name, in: topic)
     await projection.sending.lock()
     defer { projection.sending.unlock() }
     return try await DeadLetterSender(projection: projection.name, topic: topic, log: context.log).sendAll(
       of: tables)
   }
 
-  private func append(_ record: Record) async throws {
+  /// An erasure has to find the copies.
+  private func recordLetters(of name: ProjectionName, in topic: TopicName) async throws {
+    await changing.lock()
+    defer { changing.unlock() }
+    if history.letterTopics[name]?.contains(topic.text) == true { return }
+    var event = RejectsCopied()
+    (event.projection, event.topic) = (name.text, topic.text)
+    try await append([try event.record(of: name)])
+  }
+
+  /// - Parameter check: no topic changes between this check and the append.
+  func append(_ records: [Record], after check: () throws -> Void = {}) async throws {
     var settings = TopicSettings()
     // A declaration contains the descriptors of its events.
     settings.recordBytesMaximum = 3 << 20
     let topic = try await context.log.topic(try DeclarationHistory.partition.topic, creating: settings)
-    try await topic.partitions[0].append([record], AppendOptions(expectedNext: history.next))
+    try await context.log.withLock { () throws(LogError) in
+      await Result<Void, any Error> {
+        try check()
+        try await topic.partitions[0].append(records, AppendOptions(expectedNext: history.next))
+      }
+    }.get()
     try await refresh()
+  }
+}
+
+extension EventLog {
+  /// Removes the positions of a consumer that this node may remove.
+  func release(_ consumer: ConsumerName, except topics: [TopicName] = []) async throws {
+    for position in consumers where position.name == consumer && !topics.contains(position.partition.topic) {
+      if acceptsAppends || position.kind == .snapshot {
+        try await removeConsumer(consumer, position.partition)
+      }
+    }
   }
 }

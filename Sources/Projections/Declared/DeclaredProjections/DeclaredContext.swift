@@ -38,6 +38,7 @@ final class DeclaredContext: Sendable {
   let history = LockedValue(DeclarationHistory())
   /// Has the registry record activations now, instead of within a second.
   let recordActivations = LockedValue<(@Sendable () -> Void)?>(nil)
+  let copies = TemporaryCopies()
 
   init(
     _ settings: DeclaredSettings, log: EventLog, engine: ProjectionEngine, loop: EventLoop, logger: Logger,

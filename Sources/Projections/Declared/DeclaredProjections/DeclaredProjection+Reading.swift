@@ -1,5 +1,6 @@
 public import Database
 public import Declarations
+import Disk
 public import Log
 public import Projections
 public import Publishing
@@ -121,6 +122,7 @@ extension DeclaredProjection: PublishedTables {
   ) async throws -> BuiltMoment {
     let commit = try tablesInUse().commit
     let (revision, schema) = (commit.state.revision, commit.declaration.schema)
+    try await context.blocking { [context] in try context.copies.add(FilePath(file).parent, of: revision) }
     var goal = try revision.ends(in: context.log)
     let applied = try tablesInUse().state.positions
     var cut: LogMoment?
@@ -189,8 +191,10 @@ extension DeclaredProjection: PublishedTables {
     do {
       return try await EventLoop.with(name: "verify-\(name)", pool: context.loop.pool, time: context.time) {
         loop in
-        try await context.models.withScratchTables(of: name, on: loop) {
-          try await compare(tables, with: $0, progress)
+        try await context.copies.whileVerifying(tables.state.revision) {
+          try await context.models.withScratchTables(of: name, on: loop) {
+            try await compare(tables, with: $0, progress)
+          }
         }
       }
     } catch let error as DeclaredProjectionError where error.isLoss {

@@ -50,14 +50,13 @@ public final class DeclaredProjection: Sendable {
 
   /// A build is swapped in once it lacks no more events than this, since new events wait while it takes the rest.
   private static let swapDistance = 16_384
-  /// A hold is one such interval behind the tables, because a power cut may take back SQLite's latest commits.
-  private static let holdInterval = Duration.seconds(60)
 
   public let name: ProjectionName
   let context: DeclaredContext
   let state: LockedValue<State>
   let sending = AsyncMutex()
   let appends: PendingAppends
+  private let pausing = AsyncMutex()
   /// Nil with PostgreSQL.
   let snapshots: TablesSnapshots?
   private let counts: DeclaredCounts
@@ -151,6 +150,9 @@ public final class DeclaredProjection: Sendable {
           ["cause": .error(error)])
       }
       update { $0[keyPath: side].failure = error }
+      if let end = (error as? DeclaredProjectionError)?.compactedEnd {
+        snapshots?.noteCompaction(before: end)
+      }
       if side == \.live { noteDamage(error) }
       if previous == nil { backoff.reset() }
       do {
@@ -181,8 +183,8 @@ public final class DeclaredProjection: Sendable {
   /// Has the tables in use rebuilt if an error shows them to be damaged, or if only a snapshot can bring them up to the log.
   func noteDamage(_ error: any Error) {
     let isLeftBehind =
-      snapshots != nil && error is DeclaredProjectionError
-      && (live?.state).map { context.log.hasDeleted(from: $0.positions, of: $0.revision) } == true
+      error is DeclaredProjectionError
+      && (live?.state).flatMap { snapshots?.isNeeded(from: $0.positions, of: $0.revision) } == true
     guard error.showsDamage || isLeftBehind, state.withLock({ $0.lifeCycle.recordDamage(error.engineError) })
     else {
       return
@@ -236,7 +238,7 @@ public final class DeclaredProjection: Sendable {
   }
 
   /// True if a database server has taken back commits or a swap, as it does in a restore.
-  private func wasRestored() async throws -> Bool {
+  func wasRestored() async throws -> Bool {
     guard snapshots == nil else { return false }
     let (live, stopped) = state.withLock { ($0.live.tables, $0.build.failure == nil ? nil : $0.build.tables) }
     for case let tables? in [live, stopped] where try await tables.hasLostCommits() { return true }
@@ -262,6 +264,7 @@ public final class DeclaredProjection: Sendable {
   private func resume() {
     guard let tables = state.withLock({ $0.served }) else { return }
     update { state in
+      if state.lifeCycle.isClosed { return }
       state.live.failure = nil
       state.live.task = tables.store.loop.spawn { [self] in await retry(\.live) { try await follow(tables) } }
     }
@@ -283,7 +286,9 @@ public final class DeclaredProjection: Sendable {
   }
 
   /// Runs `body` while no events are applied to the tables in use. Queries go on.
-  private func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
+  func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
+    await pausing.lock()
+    defer { pausing.unlock() }
     await endTask(\.live)
     update { $0.live.failure = nil }
     defer { resume() }
@@ -297,7 +302,7 @@ public final class DeclaredProjection: Sendable {
 
   // MARK: New revisions
 
-  private func supervise() {
+  func supervise() {
     update { state in
       if state.lifeCycle.isClosed { return }
       let (former, entry) = (state.build.task, state.entry)
@@ -424,7 +429,7 @@ public final class DeclaredProjection: Sendable {
         begun = try await openBuild(unfinished, of: target)
       }
     }
-    if let begun, !context.log.hasDeleted(from: begun.state.positions, of: target) { return begun }
+    if let begun, snapshots?.isNeeded(from: begun.state.positions, of: target) != true { return begun }
     if let restored = try await snapshots?.restore(target) {
       await context.close(state.withLock { $0.build.tables.take() })
       return try await openBuild(restored, of: target, isRestored: true)
@@ -434,7 +439,7 @@ public final class DeclaredProjection: Sendable {
       throw DeclaredProjectionError(
         "the tables of \(name) are lost, and its compacted topic would give other rows",
         hint:
-          "`varve recover` takes them from the backup, and `varve replay --projection \(name)` builds new ones"
+          "`varve recover` takes them from the backup, and `varve replay --projection \(name) --accept-loss` builds new ones"
       )
     }
     return try await openBuild(
@@ -496,140 +501,5 @@ public final class DeclaredProjection: Sendable {
     }
     counts.logger.info("switched to rebuilt read model", ["tables": .describing(tables.generation)])
     await context.close(old)
-  }
-
-  // MARK: Maintenance
-
-  private func keepSnapshots() async throws {
-    guard let snapshots else { return }
-    // Each attempt may fill the disk for a moment.
-    if state.withLock({ $0.snapshots.failure != nil }) {
-      try await context.time.sleep(for: context.settings.snapshotInterval / 10)
-    }
-    try await snapshots.readNewest()
-    var pause = Duration.zero
-    while true {
-      try await context.time.sleep(for: .seconds(1) + exchange(&pause, with: .zero))
-      guard let live, state.withLock({ $0.lifeCycle.damage == nil }) else { continue }
-      let began = context.time.monotonic
-      do {
-        // Copying takes a tenth of the time at most.
-        if try await snapshots.takeIfDue(of: live) { pause = context.time.monotonic.since(began) * 9 }
-      } catch {
-        guard live === self.live else { continue }
-        guard error.showsDamage else { throw error }
-        noteDamage(error)
-      }
-      clearFailure(\.snapshots)
-    }
-  }
-
-  /// The positions of the snapshot for which retention has to wait. Snapshots that fail must not keep it from freeing the disk.
-  private var snapshotHold: Positions? {
-    guard let revision = live?.state.revision, context.log.removesEvents(of: revision),
-      state.withLock({ $0.snapshots.failure == nil })
-    else { return nil }
-    return snapshots?.base(of: revision)
-  }
-
-  private func maintain() async throws {
-    var (held, heldAt, movedAt) = (Positions(), context.time.monotonic, context.time.monotonic)
-    var seen = Positions()
-    while true {
-      try await context.time.sleep(for: .seconds(1))
-      if context.engine.observesTables || live?.isObserved == true { continue }
-      // The other tasks report a database that cannot be reached.
-      if (try? await wasRestored()) == true, state.withLock({ $0.lifeCycle.record(.restoreSuspected) }) {
-        supervise()
-      }
-      let (now, open) = (
-        context.time.monotonic, state.withLock { [$0.live.tables, $0.build.tables].compactMap { $0 } }
-      )
-      let positions = open.reduce(Positions()) { $0.merging($1.state.positions, uniquingKeysWith: min) }
-      let hasMoved = exchange(&seen, with: positions) != positions
-      if hasMoved || state.withLock({ $0.live.failure == nil && $0.build.failure == nil }) { movedAt = now }
-      // Unlike events that retention has deleted, a tombstone that compaction has removed would never be missed.
-      let holdsLog =
-        now.since(movedAt) < context.settings.heldFor
-        || open.contains { context.log.compactsEvents(of: $0.state.revision) }
-      let isDue = now.since(heldAt) >= Self.holdInterval
-      if !holdsLog {
-        try await context.log.release(try Self.consumer(of: name))
-      } else if let base = snapshotHold {
-        var behind = positions
-        for (partition, position) in positions { behind[partition] = min(position, base[partition] ?? 0) }
-        try await hold(behind, onlyIfEarlier: false)
-        if isDue { (held, heldAt) = (positions, now) }
-      } else if isDue {
-        var behind = positions
-        for (partition, position) in positions { behind[partition] = min(position, held[partition] ?? 0) }
-        if !open.isEmpty { try await hold(behind, onlyIfEarlier: false) }
-        (held, heldAt) = (positions, now)
-      } else {
-        try await hold(positions, onlyIfEarlier: true)
-      }
-      if let live {
-        do {
-          try await sendDeadLetters(of: live, holdsLog: holdsLog, commitsAlways: isDue)
-          if hasMoved {
-            let size = try await live.store.change { try await $0.reader.size() }
-            state.withLock { $0.sizeBytes = size }
-          }
-        } catch  where live !== self.live {
-          // The tables were swapped meanwhile.
-          continue
-        }
-      }
-      update { ($0.holdsLog, $0.maintenance.failure) = (holdsLog, nil) }
-    }
-  }
-
-  private func sendDeadLetters(of tables: OpenGeneration, holdsLog: Bool, commitsAlways: Bool) async throws {
-    guard context.log.acceptsAppends, state.withLock({ $0.served != nil }) else { return }
-    await sending.lock()
-    defer { sending.unlock() }
-    let (consumer, commit) = (try DeadLetterSender.consumer(of: name), tables.commit)
-    let topic = holdsLog ? commit.declaration.errorPolicy.deadLetters : nil
-    if let topic {
-      // The configuration or the topic may have changed since the declaration was checked.
-      try context.requireWritable(topic)
-      try await DeadLetterSender(projection: name, topic: topic, log: context.log).sendNew(
-        of: tables, commitsAlways: commitsAlways)
-    }
-    guard commit.state.revision.number == state.withLock({ $0.entry.latest.number }) else { return }
-    try await context.log.release(consumer, except: topic.map { commit.state.revision.topics + [$0] } ?? [])
-  }
-
-  static func consumer(of projection: ProjectionName) throws -> ConsumerName {
-    try ConsumerName(DeclarationHistory.consumerPrefix + projection.text)
-  }
-
-  /// Keeps retention from deleting the events from some positions on.
-  private func hold(_ positions: Positions, onlyIfEarlier: Bool) async throws {
-    let (log, consumer) = (context.log, try Self.consumer(of: name))
-    // In a cluster, a position of this kind belongs to one node, as tables in SQLite do.
-    let kind: ConsumerKind = log.replica != nil && context.models.snapshotStore != nil ? .snapshot : .consumer
-    let topics = Set(positions.keys.map(\.topic)).filter(log.hasTopic)
-    for partition in try topics.flatMap({ try log.topic($0).partitions }) {
-      let position = min(LogOffset(positions[partition.id, default: 0]), partition.extent().end)
-      if let stored = log.position(of: consumer, in: partition.id)?.position,
-        stored == position || onlyIfEarlier && stored < position
-      {
-        continue
-      }
-      try await log.commit(consumer, partition.id, position: position, kind: kind, durability: .written)
-    }
-    if !onlyIfEarlier { try await log.release(consumer, except: Array(topics)) }
-  }
-}
-
-extension EventLog {
-  /// Removes the positions of a consumer that this node may remove.
-  func release(_ consumer: ConsumerName, except topics: [TopicName] = []) async throws {
-    for position in consumers where position.name == consumer && !topics.contains(position.partition.topic) {
-      if acceptsAppends || position.kind == .snapshot {
-        try await removeConsumer(consumer, position.partition)
-      }
-    }
   }
 }

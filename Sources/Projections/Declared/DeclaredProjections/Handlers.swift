@@ -162,7 +162,14 @@ final class HandlerDecoder {
             output.keys.append(nil)
           }
         }
-        if let receipt = Receipt(in: record) {
+        if var receipt = Receipt(in: record) {
+          // The last event of a request gets the versions of all.
+          if let (earlier, _) = output.receipts[output.events.count - 1], earlier.id == receipt.id,
+            earlier.versions.count < AppendRequest.eventsMaximum
+          {
+            receipt.versions = earlier.versions + receipt.versions
+            output.receipts[output.events.count - 1] = nil
+          }
           output.receipts[output.events.count] = (receipt, record.timestamp)
         }
         let type = output.index(ofType: decoder.type ?? "")

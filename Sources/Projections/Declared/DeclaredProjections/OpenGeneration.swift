@@ -25,6 +25,8 @@ final class OpenGeneration: Sendable {
   let store: Store
   /// True if this node only reads the tables, which the leader of its cluster writes.
   let isObserved: Bool
+  /// True once this node, as the leader, has made the change topics equal to these tables.
+  let hasPublished = LockedValue(false)
   private let last: LockedValue<(commit: Commit, isOutdated: Bool)>
   private let onCommit: @Sendable () -> Void
 

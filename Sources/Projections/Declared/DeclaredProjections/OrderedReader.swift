@@ -37,6 +37,10 @@ final class OrderedReader {
   /// The partitions whose next events, beyond their limits, precede an event that was read. A replay cannot be continued with them.
   private(set) var overtaken: Set<PartitionID> = []
   let transactions: TransactionIndex
+  /// The records that a trial leaves out.
+  var erased: [TopicName: RecordErasure.Predicate] = [:]
+  /// The topics of which the tables need every event. The leader may have compacted such a topic while this node was away.
+  var historyTopics: Set<TopicName> = []
 
   /// The end of the group of transactions that is being read.
   private var groupEnd: Positions?
@@ -88,6 +92,7 @@ final class OrderedReader {
         return Piece(partition: id, batch: nil, offsets: position..<min(end, stable))
       }
       if let gap = batch.gap(from: LogOffset(position)) { try requireAccepted(gap, in: queue.partition) }
+      try requireUncompacted(batch.header, from: position, in: queue.partition)
       let isOpen = batch.header.baseOffset >= openTransactions[id]?[batch.header.producerID] ?? .max
       let isHidden = isOpen || !queue.hasEvents(batch)
       if limits == nil && !isHidden && batch.header.attributes.isTransactional {
@@ -134,6 +139,20 @@ final class OrderedReader {
     throw DeclaredProjectionError(loss: EventLoss.gap(partition.id, gap).description, in: revision.name)
   }
 
+  private func requireUncompacted(_ header: RecordBatchHeader, from position: Int64, in partition: Partition)
+    throws
+  {
+    let (id, start) = (partition.id, max(position, revision.acceptedEnds[partition.id, default: 0]))
+    guard start < header.nextOffset, header.lacksRecords(from: start), historyTopics.contains(id.topic),
+      partition.settings.cleanup.compacts
+    else { return }
+    let end = header.lacksRecords(from: header.baseOffset) ? header.nextOffset : header.baseOffset
+    var error = DeclaredProjectionError(
+      loss: "compaction has removed events of \(id) before offset \(end)", in: revision.name)
+    error.compactedEnd = ConsistencyToken(id, next: LogOffset(end))
+    throw error
+  }
+
   private func queue(of id: PartitionID, from position: Int64) throws -> BatchQueue {
     if let queue = queues[id] { return queue }
     var options = BatchReader.Options()
@@ -143,6 +162,7 @@ final class OrderedReader {
     do throws(LogError) {
       let queue = BatchQueue(
         partition, try partition.subscription(from: LogOffset(position), options: options))
+      queue.isErased = erased[id.topic]
       queues[id] = queue
       return queue
     } catch {
@@ -291,6 +311,7 @@ final class OrderedReader {
 /// The batches of a partition that were read and not yet passed.
 private final class BatchQueue {
   let partition: Partition
+  var isErased: RecordErasure.Predicate?
   private var subscription: LogSubscription
   private var batches: ArraySlice<RecordBatch> = []
 
@@ -301,7 +322,11 @@ private final class BatchQueue {
   func batch(at index: Int) async throws(LogError) -> RecordBatch? {
     while batches.count <= index {
       guard let batch = try await subscription.nextIfAny() else { return nil }
-      batches.append(batch)
+      do throws(RecordError) {
+        if let isErased { batches.append(try batch.erasing(where: isErased)) } else { batches.append(batch) }
+      } catch {
+        throw .record(partition.id, LogOffset(batch.header.baseOffset), error)
+      }
     }
     return batches[batches.startIndex + index]
   }

@@ -65,6 +65,7 @@ final class TablesApplier {
     try await store.loop.run {
       let follower = try TablesApplier(
         store, try await store.state(), generation, counts, context, sizeBytesMaximum)
+      if counts == nil { try await context.awaitErasures(in: follower.state.revision.topics) }
       follower.input.value.reader.limits = limits
       follower.input.value.reader.openTransactions = open
       return try await withCleanup {
@@ -106,10 +107,18 @@ final class TablesApplier {
       state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
       orderOffset: state.orderOffset)
     reader.transactions.logger = counts?.logger
+    if generation != nil && context.log.replica != nil && !store.isShared {
+      reader.historyTopics = Set(declaration.topics.filter(declaration.needsHistory))
+    }
     input = ThreadConfined((reader, HandlerDecoder(declaration)))
   }
 
   // MARK: Reading
+
+  /// Makes a trial pass over records as if they were erased. Call it before the first step.
+  func leaveOut(_ records: @escaping RecordErasure.Predicate, of topic: TopicName) {
+    input.value.reader.erased[topic] = records
+  }
 
   /// Applies the next events, or waits a moment for some.
   ///
@@ -205,6 +214,7 @@ final class TablesApplier {
     for publisher in publishers {
       counts.changes.increment(by: UInt64(try await publisher.reconcile(at: state.positions)))
     }
+    generation.hasPublished.withLock { $0 = publishers.allSatisfy(\.isReconciled) }
     guard !hasEmptiedFormerTopics, context.log.acceptsAppends else { return }
     for topic in try await context.log.changeTopics(
       of: declaration.name, except: Set(declaration.tables.map(\.name)))

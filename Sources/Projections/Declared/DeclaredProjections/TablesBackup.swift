@@ -118,7 +118,7 @@ package struct TablesBackup: Sendable {
         var next = state.positions[partition.id, default: 0]
         var reader = try partition.reader(from: .offset(LogOffset(next)))
         while let header = try reader.next()?.header {
-          if header.nextOffset - next > header.recordCount { return true }
+          if header.lacksRecords(from: next) { return true }
           next = header.nextOffset
         }
         return false

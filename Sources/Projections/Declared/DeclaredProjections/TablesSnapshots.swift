@@ -22,6 +22,8 @@ final class TablesSnapshots: Sendable {
   /// Only one file can be added at a time, and none may be deleted while it is copied.
   private let access = AsyncMutex()
   private let newest = LockedValue<(state: TablesState, milliseconds: Int64)?>(nil)
+  /// The ends of the events that were found to be compacted away, by the ID of their topic.
+  private let compactedEnds = LockedValue<[String: Positions]>([:])
 
   init?(of name: ProjectionName, _ context: DeclaredContext) {
     guard let directory = context.models.snapshotStore else { return nil }
@@ -76,7 +78,27 @@ final class TablesSnapshots: Sendable {
     return true
   }
 
+  func remove(before revision: Int) async throws {
+    await access.lock()
+    defer { access.unlock() }
+    try await context.blocking { [self] in try directory.removeCopies(of: name, before: revision) }
+  }
+
   // MARK: Restoring
+
+  func noteCompaction(before end: ConsistencyToken) {
+    guard let topic = try? context.log.topic(end.partition.topic) else { return }
+    compactedEnds.withLock {
+      $0[topic.id.description, default: [:]].merge([end.partition: end.next.value], uniquingKeysWith: max)
+    }
+  }
+
+  /// True if the log lacks events that tables at some positions need, so that only a snapshot can bring the tables further.
+  func isNeeded(from positions: Positions, of revision: Revision) -> Bool {
+    let ends = compactedEnds.withLock { known in revision.event.sources.flatMap { known[$0.topicID] ?? [:] } }
+    return context.log.hasDeleted(from: positions, of: revision)
+      || ends.contains { $0.value > max(positions[$0.key] ?? 0, revision.acceptedEnds[$0.key] ?? 0) }
+  }
 
   /// Returns a new generation that can adopt a revision and continue with the log; nil if no snapshot gives one.
   func restore(_ target: Revision) async throws -> Generation? {
@@ -84,7 +106,7 @@ final class TablesSnapshots: Sendable {
     defer { access.unlock() }
     var found = try await find { try self.canContinue($0, as: target) }
     if found == nil, let fetch = context.settings.fetchSnapshot,
-      context.log.hasDeleted(from: target.start, of: target)
+      isNeeded(from: target.start, of: target)
         || context.history.withLock({ $0.entries[name]?.activated == target.number })
           && context.log.hasCompactedAway(eventsOf: target)
     {
@@ -124,7 +146,7 @@ final class TablesSnapshots: Sendable {
   }
 
   private func canContinue(_ state: TablesState, as target: Revision) throws -> Bool {
-    guard state.loss == nil, !context.log.hasDeleted(from: state.positions, of: target),
+    guard state.loss == nil, !isNeeded(from: state.positions, of: target),
       context.history.withLock({ $0.entries[name]?.revisions.contains(state.revision) == true })
     else { return false }
     if state.revision.number >= target.number { return state.revision == target }
@@ -162,8 +184,15 @@ extension EventLog {
       $0.settings.cleanup.compacts && $0.segmentStart(of: $0.nextOffset) > .zero
     }
     // The projection itself reports a declaration that cannot be parsed.
-    return !compacted.isEmpty
-      && (try? revision.parse())?.warnings(compactedTopics: Set(compacted.map(\.id.topic))).isEmpty == false
+    guard !compacted.isEmpty, let declaration = try? revision.parse() else { return false }
+    return compacted.contains { declaration.needsHistory(of: $0.id.topic) }
+  }
+
+  /// The compacted topics of which a declaration needs more than the last record of each key.
+  func compactedHistory(of declaration: Declaration) -> [TopicName] {
+    declaration.topics.filter {
+      (try? topic($0))?.settings.cleanup.compacts == true && declaration.needsHistory(of: $0)
+    }
   }
 
   func compactsEvents(of revision: Revision) -> Bool {
@@ -172,8 +201,4 @@ extension EventLog {
 
   /// The projection itself reports a topic that is deleted or damaged.
   private func sources(of revision: Revision) -> [Partition] { (try? revision.partitions(in: self)) ?? [] }
-}
-
-extension TopicSettings {
-  var expiresEvents: Bool { cleanup.deletes && (retentionAge != nil || retentionBytes != nil) }
 }

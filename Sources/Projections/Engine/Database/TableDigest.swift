@@ -99,6 +99,35 @@ public enum TableComparison {
     }
   }
 
+  /// Reports every row in which two stores differ, in the order of the keys. Nothing may write to the second store meanwhile.
+  public static func forEachDifference(
+    in table: SchemaShape.Table, _ left: TableReader, _ right: Store, _ report: (TableDifference) -> Void
+  ) async throws(DatabaseError) {
+    var after: [SQLValue]?
+    while true {
+      var ours = try await left.page(of: table, after: after, rows: pageRows)[...]
+      let start = after
+      var theirs = try await right.read { tables throws(DatabaseError) in
+        try await tables.page(of: table, after: start, rows: pageRows)
+      }[...]
+      if ours.isEmpty && theirs.isEmpty { return }
+      let sizes = (ours.count, theirs.count)
+      // The next page of one side may have the rows that the other side has left.
+      while !(ours.isEmpty && sizes.0 == pageRows) && !(theirs.isEmpty && sizes.1 == pageRows) {
+        let keys = [ours.first, theirs.first].map { $0.map(table.orderValues) }
+        let first = keys.compactMap { $0 }.min { $0.lexicographicallyPrecedes($1) { $0.precedes($1) } }
+        guard let first else { return }
+        let (old, new) = (
+          keys[0] == first ? ours.popFirst() : nil, keys[1] == first ? theirs.popFirst() : nil
+        )
+        if old != new {
+          report(TableDifference(table: table.name, columns: table.columns, left: old, right: new))
+        }
+        after = first
+      }
+    }
+  }
+
   private static func difference(
     in table: SchemaShape.Table, _ ours: [[SQLValue]], _ theirs: [[SQLValue]]
   ) -> TableDifference {
@@ -119,14 +148,14 @@ public enum TableComparison {
 
 extension SchemaShape.Table {
   /// The values of the columns that order the table's rows.
-  func orderValues(of row: [SQLValue]) -> [SQLValue] {
+  package func orderValues(of row: [SQLValue]) -> [SQLValue] {
     order.compactMap { name in columns.firstIndex(of: name).map { row[$0] } }
   }
 }
 
 extension TableReader {
   /// Returns the next page of rows in key order, after the row with the key `start`.
-  func page(
+  package func page(
     of table: SchemaShape.Table, after start: [SQLValue]?, rows count: Int
   ) async throws(DatabaseError) -> [[SQLValue]] {
     var rows: [[SQLValue]] = []

@@ -119,6 +119,29 @@ import Testing
     }
   }
 
+  @Test(arguments: crashModels)
+  func anErasureIsMarkedOnlyWhenItsRecordsAreGone(_ model: CrashModel) throws {
+    let partition = try Self.partition(model)
+    let end = partition.segments[5].base
+    let kept = partition.records.filter { $0.record.key != ByteBuffer("a") || $0.offset >= end }
+    let erasure = RecordErasure(
+      .records { $0.owned().record.key == ByteBuffer("a") }, before: end, mark: 7, previousMark: nil)
+    for run in CrashExplorer(of: partition.files) {
+      var history = PartitionMaintenance.History()
+      let pass = PartitionCompaction(
+        table: partition.table(on: run.files), settings: partition.settings, now: 0, lowest: nil,
+        producers: ProducerTable(entriesMaximum: 1), keysMaximum: 1)
+      try run.attempt { _ = try pass.erase(erasure, &history) }
+      for survivor in run.survivors() {
+        let recovered = try partition.recover(survivor.files)
+        let found = try partition.contents(recovered, on: survivor.files)
+        let isMarked = try survivor.files.exists("/log/events-0/erased")
+        #expect(recovered.damage == nil && (isMarked || run.wasCut), "\(survivor)")
+        #expect((isMarked ? found : found.filter(kept.contains)) == kept, "\(survivor)")
+      }
+    }
+  }
+
   @Test()
   func continuesAfterFailureOfAnyCall() throws {
     let partition = try Self.partition()

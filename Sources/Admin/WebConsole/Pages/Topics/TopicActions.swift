@@ -53,8 +53,12 @@ enum TopicActions {
       .text(key, key, value: topic.settings[key], help: "Accepts \(accepted).", isRequired: true)
     ]
     form.detectsChanges = true
-    form.command = "log topic alter {topic} --\(key.replacing("_", with: "-"))={\(key)}"
-    form.request = { LogAPI.TopicSettingsRequest(topic: topic.topic, try settings([key], request)) }
+    let command = "log topic alter {topic} --\(key.replacing("_", with: "-"))={\(key)}"
+    form.command = command
+    form.request = {
+      LogAPI.TopicSettingsRequest(
+        topic: topic.topic, try settings([key], request), acceptLoss: request["accept_loss"] == "true")
+    }
     form.done = { _ in Done("\(key) of \(topic.topic) has been changed.") }
     var assumed = UsageOperations.ExpiryRequest(topic: topic.topic)
     switch key {
@@ -67,6 +71,9 @@ enum TopicActions {
       return
     default: return
     }
+    form.fields.append(
+      .checkbox("accept_loss", "Change it even if declared projections can no longer be rebuilt"))
+    form.command = command + " --accept-loss={accept_loss}"
     form.preview = { _ in
       let compacts = try settings([key], request).cleanup?.compacts == true
       return try await expiry(assumed, request) + .when(compacts, compaction)

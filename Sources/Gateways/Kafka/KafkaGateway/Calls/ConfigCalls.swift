@@ -195,7 +195,8 @@ extension KafkaBroker {
     do throws(LogError) {
       try settings.validate(topic: name)
       let changed = settings
-      if !validateOnly { try await log.alterTopic(topic.name) { $0 = changed } }
+      if validateOnly { return try await log.requireRebuilds(from: topic.name, with: changed) }
+      try await log.alterTopic(topic.name) { $0 = changed }
     } catch {
       throw CallFailure(controlling: error)
     }

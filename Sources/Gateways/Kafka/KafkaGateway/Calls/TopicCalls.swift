@@ -197,6 +197,12 @@ extension KafkaBroker {
     in partition: Partition, before offset: Int64
   ) async throws(CallFailure) -> LogOffset {
     if offset < -1 { throw CallFailure(.offsetOutOfRange) }
+    // The request cannot accept a loss, but an operator has done so for a topic with a retention limit.
+    if !partition.settings.expiresEvents,
+      let reason = await log.objection(to: .deletion, in: partition.id.topic)
+    {
+      throw CallFailure(.policyViolation, reason)
+    }
     do {
       return try await log.deleteRecords(in: partition.id, before: offset == -1 ? nil : LogOffset(offset))
     } catch {

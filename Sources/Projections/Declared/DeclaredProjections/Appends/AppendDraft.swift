@@ -71,12 +71,16 @@ struct AppendDraft {
       set(input.typeHeader, event.type)
       set(EventInput.callerHeader, request.caller)
       set(Self.versionHeader, input.isGuarded ? String(numbers[index]) : nil)
+      if var receipt = pending.receipt {
+        if input.isGuarded { receipt.versions = [numbers[index]] }
+        record.headers.append(RecordHeader(key: Receipt.header, value: receipt.bytes))
+      }
       records.append(record)
       origins.append((verdicts.count, index))
     }
     if var receipt = pending.receipt {
       receipt.versions = numbers
-      records[records.count - 1].headers.append(RecordHeader(key: Receipt.header, value: receipt.bytes))
+
       receipts[receipt.id] = (receipt, records.count)
     }
     verdicts.append(.accepted(end: records.count, versions: numbers, isRepeated: false))

@@ -30,11 +30,12 @@ extension DeclaredProjection {
   func decides(by revision: Revision) -> Bool {
     guard context.log.acceptsAppends else { return false }
     if revision.guardedFrom == nil { return true }
-    guard context.knowsAllDeclarations else { return false }
-    let activated = context.history.withLock {
-      $0.entries[name].flatMap { $0.isDropped ? nil : $0.activated }
+    guard context.knowsAllDeclarations, let entry = context.history.withLock({ $0.entries[name] }) else {
+      return false
     }
-    return activated == revision.number && state.withLock { $0.chosen } == revision.number
+    // Tables with rows from erased events might accept an event that stops their rebuild.
+    return !entry.isDropped && revision.number >= entry.erasedBefore && entry.activated == revision.number
+      && state.withLock { $0.chosen } == revision.number
   }
 }
 
@@ -97,17 +98,16 @@ extension AppendRequest {
 
   /// A request that the log would refuse must not take the other requests of its batch with it.
   fileprivate func share(of settings: TopicSettings) throws(Refusal) -> Double {
-    var sizes = events.map { event -> Int in
+    let sizes = events.map { event -> Int in
       let headers = (event.type.map { 256 + $0.utf8.count } ?? 0) + (caller?.utf8.count ?? 0)
-      return 96 + event.key.count + (event.value?.count ?? 0) + headers
+      return 192 + event.key.count + (event.value?.count ?? 0) + headers
     }
-    // The receipt, and the header of the batch.
-    sizes[sizes.count - 1] += 160 + 20 * events.count
+
     if let index = sizes.firstIndex(where: { $0 > settings.recordBytesMaximum }) {
       throw Refusal(
         .tooLarge, "an event with its headers has at most \(settings.recordBytesMaximum) bytes", event: index)
     }
-    let share = Double(sizes.reduce(0, +)) / Double(settings.batchBytesMaximum)
+    let share = Double(sizes.reduce(RecordBatchHeader.byteCount, +)) / Double(settings.batchBytesMaximum)
     if share > 0.5 {
       throw Refusal(.tooLarge, "the events of a request have at most \(settings.batchBytesMaximum / 2) bytes")
     }

@@ -5,8 +5,8 @@ import Log
 import Projections
 import Publishing
 
-/// The proof that a request with an idempotency key was appended. It is a header of the request's last record, so it is exactly as
-/// durable as the events, and all tables that have the events know it.
+/// The proof that a request with an idempotency key was appended. Each of the request's records has it as a header, so it is
+/// exactly as durable as the events, and outlasts the erasure of some of them.
 package struct Receipt: Equatable, Sendable {
   static let header = "varve_request"
   private static let digestLength = 32

@@ -40,6 +40,9 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   /// The beginnings of the names of reserved topics at that time, which depend on the configuration.
   var reservedPrefixes: [String] = []
 
+  /// The topic for rejected events, if the file names one.
+  var deadLetters: String = ""
+
   /// Set if the projection guards its topic. The guard has accepted the events from this offset on, so none of them may be rejected.
   var guardedFrom: Int64 {
     get { self._guardedFrom ?? 0 }
@@ -64,7 +67,8 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .repeated(9, .bytes, MemoryLayout<Self>.offset(of: \.descriptorSets)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.stopsAtUnknownTypes)),
     .repeated(11, .string, MemoryLayout<Self>.offset(of: \.reservedPrefixes)),
-    .optional(15, .int64, MemoryLayout<Self>.offset(of: \._guardedFrom)),
+    .plain(12, .string, MemoryLayout<Self>.offset(of: \.deadLetters)),
+    .optional(13, .int64, MemoryLayout<Self>.offset(of: \._guardedFrom)),
   ])
 }
 
@@ -101,6 +105,85 @@ struct Varve_Declarations_V1_RevisionActivated: Protobuf.Message {
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.RevisionActivated", [
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
     .plain(2, .int32, MemoryLayout<Self>.offset(of: \.revision)),
+  ])
+}
+
+/// An operator has copied rejected events of a projection to a topic. Stored in the topic varve.declarations.
+struct Varve_Declarations_V1_RejectsCopied: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  var projection: String = ""
+
+  var topic: String = ""
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.RejectsCopied", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.topic)),
+  ])
+}
+
+/// Every node is to erase the events of a key, or the records that were computed from those events. Stored in the topic
+/// varve.declarations, in one batch with the revisions that rebuild the readers of the topics.
+struct Varve_Declarations_V1_ErasureRequested: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  /// A random number, which a node stores in each partition that it has finished.
+  var id: Int64 = 0
+
+  /// The SHA-256 of the ID of the key's topic, followed by the key.
+  var keyDigest: ByteBuffer {
+    get { self._keyDigest ?? ByteBuffer() }
+    set { self._keyDigest = newValue.isEmpty ? nil : newValue }
+  }
+
+  var actor: String = ""
+
+  /// 0 for the key's own topic. Each further step has the topics that the projections of the previous step write.
+  var step: UInt32 = 0
+
+  var topics: [Varve_Declarations_V1_ErasedTopic] = []
+
+  /// The projections that have ever read the topics. Their earlier tables are deleted. The last step has none.
+  var projections: [String] = []
+
+  /// The IDs of the change topics of the earlier steps. All dead letters from these topics are erased.
+  var changeTopicIds: [String] = []
+
+  private var _keyDigest: ByteBuffer?
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.ErasureRequested", [
+    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.id)),
+    .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._keyDigest)),
+    .plain(3, .string, MemoryLayout<Self>.offset(of: \.actor)),
+    .plain(4, .uint32, MemoryLayout<Self>.offset(of: \.step)),
+    .repeated(5, Varve_Declarations_V1_ErasedTopic.self, MemoryLayout<Self>.offset(of: \.topics)),
+    .repeated(6, .string, MemoryLayout<Self>.offset(of: \.projections)),
+    .repeated(7, .string, MemoryLayout<Self>.offset(of: \.changeTopicIds)),
+  ])
+}
+
+/// A topic in a step of an erasure.
+struct Varve_Declarations_V1_ErasedTopic: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  var topicID: String = ""
+
+  /// The timeline to which the offsets belong.
+  var timeline: UInt32 = 0
+
+  /// The end of each partition. Later records stay.
+  var endOffsets: [Int64] = []
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.ErasedTopic", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.topicID)),
+    .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.timeline)),
+    .packed(3, .int64, MemoryLayout<Self>.offset(of: \.endOffsets)),
   ])
 }
 

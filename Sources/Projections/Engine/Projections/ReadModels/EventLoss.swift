@@ -30,7 +30,8 @@ extension RecordBatch {
   /// The offsets without records that a reader passes with this batch, if it has read all before `next`. A repair puts a batch
   /// without records at the last offset of a lost end.
   public func gap(from next: LogOffset) -> Range<LogOffset>? {
-    let end = LogOffset(header.recordCount == 0 ? header.nextOffset : header.baseOffset)
+    let isPlaceholder = header.recordCount == 0 && !header.attributes.hasErasedRecords
+    let end = LogOffset(isPlaceholder ? header.nextOffset : header.baseOffset)
     return next < end ? next..<end : nil
   }
 }

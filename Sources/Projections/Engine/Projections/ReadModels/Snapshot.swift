@@ -171,6 +171,19 @@ extension ReadModelDirectory {
     }
   }
 
+  /// Deletes the snapshots of earlier versions, and all unfinished copies. No snapshot may be taken or restored meanwhile.
+  package func removeCopies(of projection: ProjectionName, before version: Int) throws {
+    let directory = path / projection.text
+    for name in try names(in: directory) {
+      if isTemporaryName(name) && name.contains(".sqlite") { try files.removeDurably(directory / name) }
+      guard name.hasPrefix("snapshots") else { continue }
+      for file in try names(in: directory / name)
+      where Snapshot(projection, fileName: file)?.version ?? 0 < version {
+        try files.removeDurably(directory / name / file)
+      }
+    }
+  }
+
   /// Keeps the snapshots that were taken before a generation from being restored.
   public func setAsideSnapshots(before generation: Generation) throws(EngineError) {
     let folder = snapshots(of: generation.projection)

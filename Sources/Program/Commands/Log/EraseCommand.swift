@@ -1,0 +1,80 @@
+import AdminGateway
+import CommandLine
+import Configuration
+import Core
+import Node
+import Operations
+
+struct EraseCommand: DataCommand {
+  static let about = CommandDescription(
+    "erase", "Erase the events of one key from all nodes, tables and later backups.",
+    purpose: """
+      The projections that read the topic are rebuilt as if the events had never happened, which can change other rows too. \
+      This cannot be undone, so look at --plan first. Later events of the key stay. The command succeeds only when every node \
+      has finished.
+      """,
+    examples: [
+      CommandExample(
+        "varve log erase bank --key anna --plan", "Show the events and the rows that would change."),
+      CommandExample("varve log erase bank --key anna", "Erase the events."),
+    ],
+    exitCodes: ExitCodes.writingLog)
+
+  var node = NodeOptions()
+  var topic = ""
+  var key: String?
+  var isBase64 = false
+  var isPlan = false
+  var isJSON = false
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.node)
+    arguments.argument("TOPIC", \.topic, .topic, "Topic.")
+    arguments.option("key", short: "k", \.key, .anyText, "Key whose events are erased (required).")
+    arguments.flag("base64", \.isBase64, "Read the key as Base64, for a binary key.")
+    arguments.flag("plan", \.isPlan, "Only show the events that would go and the rows that would change.")
+    arguments.flag("json", \.isJSON, "Print JSON.")
+    arguments.rule("erase needs --key") { $0.key != nil }
+  }
+
+  func execute(_ console: Console) async throws {
+    let request = ErasureOperations.Request(topic: topic, key: key ?? "", base64: isBase64)
+    try await node.with(console) { session in
+      if isPlan {
+        return try await session.receiveItems(ErasureOperations.plan, request) { try show($0, console) }
+      }
+      let erased = try await session.call(ErasureOperations.erase, request)
+      if isJSON { return try console.printJSON(erased) }
+      if erased.events > 0 { try console.print("erased \(erased.events.counted("event")) of \(topic)") }
+      if !erased.projections.isEmpty {
+        try console.print("rebuilt \(erased.projections.joined(separator: ", "))")
+      }
+      try console.print("every node has finished the erasure; earlier backups still have the events")
+    }
+  }
+
+  private func show(_ plan: ErasureOperations.Plan, _ console: Console) throws {
+    if isJSON { return try console.printJSON(plan) }
+    try console.print("would erase \(plan.events.counted("event")) of \(topic)")
+    for event in plan.firstEvents {
+      try console.print("  partition \(event.partition), offset \(event.offset)")
+    }
+    if plan.events > plan.firstEvents.count {
+      try console.print("  and \(plan.events - plan.firstEvents.count) more")
+    }
+    if !plan.projections.isEmpty {
+      try console.print("would rebuild \(plan.projections.joined(separator: ", "))")
+    }
+    for table in plan.tables {
+      try console.print("would change \(table.rows.counted("row")) of \(table.projection).\(table.table)")
+      for row in table.firstRows {
+        for case (let sign, let text?) in [("-", row.before), ("+", row.after)] {
+          try console.print("  \(sign) \(TerminalText.sanitized(text))")
+        }
+      }
+      if table.rows > table.firstRows.count {
+        try console.print("  and \(table.rows - table.firstRows.count) more")
+      }
+    }
+  }
+}

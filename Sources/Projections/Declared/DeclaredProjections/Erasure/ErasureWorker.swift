@@ -1,0 +1,310 @@
+import Core
+import Database
+import Declarations
+import Disk
+import Log
+import Projections
+import Protobuf
+import Publishing
+import Runtime
+
+/// The work that a node has left for some erasures.
+public struct ErasureProgress: Codable, Sendable {
+  /// The work that is going on.
+  public var pending: [String] = []
+  /// The reasons why other work cannot go on.
+  public var obstacles: [String] = []
+
+  public init(obstacles: [String] = []) { self.obstacles = obstacles }
+
+  public var isDone: Bool { pending.isEmpty && obstacles.isEmpty }
+
+  /// - Parameter work: returns false if it is not finished.
+  fileprivate mutating func note(_ subject: String, _ work: () async throws -> Bool) async {
+    do { if try await !work() { pending.append(subject) } } catch { obstacles.append("\(subject): \(error)") }
+  }
+}
+
+/// Carries out the erasures of the log on one node.
+///
+/// It compares the disk with the log, and keeps no list of work. So the same code serves after a crash, an absence or a restore. An
+/// erasure follows the data in steps: once the readers of a step's topics have new tables, the leader records a step for the topics
+/// that those readers write.
+public final class ErasureWorker: Sendable {
+  /// The time that connected readers get for the tombstones of erased rows, which have the rows' keys and are erased too.
+  private static let tombstoneTime = Duration.seconds(1)
+  /// The time between attempts after an obstacle, and between checks: healing may bring back erased records from a node that is behind.
+  private static let checkInterval = Duration.seconds(10)
+
+  private let registry: DeclarationRegistry
+  private let working = AsyncMutex()
+  private let nextStep = LockedValue<(step: ErasureStep, index: Int, due: MonotonicInstant)?>(nil)
+  private let lastCheck = LockedValue<(steps: Int, time: MonotonicInstant, progress: ErasureProgress)?>(nil)
+  private var context: DeclaredContext { registry.context }
+
+  public init(_ registry: DeclarationRegistry) { self.registry = registry }
+
+  public var obstacles: [String] { lastCheck.withLock { $0?.progress.obstacles ?? [] } }
+
+  /// The index of the step after which the leader has yet to record another step.
+  public var openStep: Int? {
+    registry.history.hasAllErasureSteps ? nil : registry.history.erasures.count - 1
+  }
+
+  public func advanceIfDue() async {
+    let (steps, now) = (registry.history.erasures.count, context.time.monotonic)
+    if steps == 0 { return }
+    if let last = lastCheck.withLock({ $0 }), last.steps == steps, last.progress.pending.isEmpty,
+      now.since(last.time) < Self.checkInterval
+    {
+      return
+    }
+    let progress = await advance(from: 0)
+    lastCheck.withLock { $0 = (steps, now, progress) }
+  }
+
+  /// Works on all steps that the cluster has from an index on, and returns what is left.
+  public func progress(from first: Int) async -> ErasureProgress {
+    do {
+      if context.log.replica != nil { try await context.log.confirmSettings() }
+      try await registry.refresh()
+      var progress = await advance(from: first)
+      for topic in registry.history.erasedTopics(from: first, in: context.log) {
+        // Such a directory may have the only copy of other records, so an operator decides.
+        let paths = try await context.blocking { [context] in try context.log.copiesSetAside(of: topic) }
+        progress.obstacles += paths.map {
+          "\($0) has records that a repair or a recovery has set aside; delete that directory"
+        }
+      }
+      return progress
+    } catch {
+      return ErasureProgress(obstacles: ["\(error)"])
+    }
+  }
+
+  private func advance(from first: Int) async -> ErasureProgress {
+    await working.lock()
+    defer { working.unlock() }
+    var progress = ErasureProgress()
+    let history = registry.history
+    for topic in history.erasedTopics(from: first, in: context.log) {
+      await progress.note("the topic \(topic.name)") { try await context.eraseRecords(in: topic) }
+    }
+    let names = Set(history.erasures.dropFirst(first).flatMap(\.projections))
+    for (name, entry) in history.entries where names.contains(name.text) {
+      await progress.note("the tables of \(name)") {
+        try await removeTables(of: name, before: entry.erasedBefore)
+      }
+    }
+    if !history.hasAllErasureSteps {
+      await progress.note("change topics and dead letters") {
+        if context.log.acceptsAppends { try await recordNextStep() }
+        return false
+      }
+    }
+    return progress
+  }
+
+  /// Returns false for work that is not finished, or throws the failure that keeps the work from finishing.
+  private static func waiting(unless failure: (any Error)?) throws -> Bool {
+    if let failure { throw failure }
+    return false
+  }
+
+  // MARK: Tables
+
+  private func removeTables(of name: ProjectionName, before revision: Int) async throws -> Bool {
+    let (models, projection) = (context.models, registry[name])
+    if let projection, let live = projection.live, live.generation.version < revision {
+      return try Self.waiting(unless: projection.state.withLock { $0.build.failure })
+    }
+    // With PostgreSQL, only the leader changes the tables.
+    if !context.engine.observesTables {
+      let outdated = try await models.generations(of: name).filter { $0.version < revision }
+      if !outdated.isEmpty {
+        try registry.requireNoKeptTables(of: name)
+        if let projection, projection.live == nil {
+          return try Self.waiting(unless: projection.state.withLock { $0.build.failure })
+        }
+        // This deletes the temporary tables of a process that was killed.
+        try await models.withScratchTables(of: name, on: context.loop) { _ in }
+        for generation in outdated { try await models.drop(generation) }
+      }
+    }
+    try await (projection?.snapshots ?? TablesSnapshots(of: name, context))?.remove(before: revision)
+    return try await context.blocking { [context] in try !context.copies.hasAny(of: name, before: revision) }
+  }
+
+  // MARK: On the leader
+
+  private func recordNextStep() async throws {
+    // Earlier tables must not publish their rows again after a failover.
+    try await registry.recordActivations()
+    await registry.changing.lock()
+    defer { registry.changing.unlock() }
+    let (history, log) = (registry.history, context.log)
+    guard let previous = history.erasures.last, !history.hasAllErasureSteps else { return }
+    let writers = previous.projections.compactMap { ProjectionName($0) }
+    guard let next = nextStep.withLock({ $0 }), next.index == history.erasures.count else {
+      for name in writers { guard try await hasPublished(name) else { return } }
+      let topics = log.topics.filter { registry.isOutput($0.name, of: writers) }
+      var step = ErasureStep(erasingIn: topics)
+      (step.keyDigest, step.actor, step.step) = (previous.keyDigest, previous.actor, previous.step + 1)
+      step.changeTopicIds =
+        previous.changeTopicIds + previous.topics(in: log).filter(\.hasChanges).map(\.id.description)
+      let due = context.time.monotonic.advanced(
+        by: topics.contains(where: \.hasChanges) ? Self.tombstoneTime : .zero)
+      return nextStep.withLock { [step] in $0 = (step, history.erasures.count, due) }
+    }
+    guard context.time.monotonic >= next.due else { return }
+    for topic in next.step.topics(in: log) where topic.hasChanges {
+      try requireConsumers(of: topic, at: next.step.end(of: 0, in: topic))
+    }
+    // Former revisions may form a cycle, in which no path without repetition is longer than this.
+    let readers =
+      next.step.step > history.entries.count ? [] : registry.readers { registry.isOutput($0, of: writers) }
+    for name in readers { try await registry.requireErasable(name) }
+    try await registry.append(next.step, rebuilding: readers)
+  }
+
+  /// True once the topics that a projection writes will get nothing more from the erased records.
+  private func hasPublished(_ name: ProjectionName) async throws -> Bool {
+    if let projection = registry[name] {
+      let state = projection.state.withLock { $0 }
+      guard let live = state.live.tables,
+        min(live.generation.version, state.entry.activated) >= state.entry.erasedBefore
+      else { return try Self.waiting(unless: state.build.failure) }
+      guard live.hasPublished.withLock({ $0 }) else { return try Self.waiting(unless: state.live.failure) }
+      // Letters that were read before the erasure may be on their way.
+      await projection.sending.lock()
+      projection.sending.unlock()
+    }
+    try registry.requireNoStaleChanges(of: name)
+    return true
+  }
+
+  private func requireConsumers(of topic: Topic, at end: Int64) throws {
+    for consumer in context.log.consumers
+    where consumer.partition.topic == topic.name && consumer.position.value < end
+      && !consumer.name.text.hasPrefix(DeclarationHistory.consumerPrefix)
+    {
+      throw DeclaredProjectionError(
+        "the consumer \(consumer.name) has not read the deletions in \(topic.name), and would keep the rows",
+        hint: "let the consumer catch up, or remove the consumer with `varve log consumers remove`")
+    }
+  }
+}
+
+/// The tables of moments and of verifications, which their owners delete soon after a rebuild.
+struct TemporaryCopies: Sendable {
+  private let folders = LockedValue<[FilePath: Revision]>([:])
+  private let verified = LockedValue<[Revision]>([])
+
+  /// It blocks.
+  func add(_ folder: FilePath, of revision: Revision) throws {
+    try forgetDeleted()
+    folders.withLock { $0[folder] = revision }
+  }
+
+  func whileVerifying<Output>(_ revision: Revision, _ body: () async throws -> Output) async rethrows
+    -> Output
+  {
+    verified.withLock { $0.append(revision) }
+    defer { verified.withLock { if let index = $0.firstIndex(of: revision) { $0.remove(at: index) } } }
+    return try await body()
+  }
+
+  /// It blocks.
+  func hasAny(of name: ProjectionName, before revision: Int) throws -> Bool {
+    try forgetDeleted()
+    let all = verified.withLock { $0 } + folders.withLock { Array($0.values) }
+    return all.contains { $0.name == name && $0.number < revision }
+  }
+
+  private func forgetDeleted() throws {
+    try folders.withLock { $0 = try $0.filter { try LocalFileSystem().exists($0.key) } }
+  }
+}
+
+/// The ways on which data leaves a topic.
+extension DeclarationRegistry {
+  /// The projections that have ever read one of some topics, also those that were dropped.
+  func readers(of isSource: (TopicName) -> Bool) -> [ProjectionName] {
+    history.entries.filter { $0.value.allTopics.contains(where: isSource) }.keys.sorted()
+  }
+
+  /// True for the change topics and the dead letters of some projections, also if such a topic has been deleted.
+  func isOutput(_ topic: TopicName, of writers: [ProjectionName]) -> Bool {
+    writers.contains {
+      topic.text.hasPrefix("\(TopicName.changesPrefix)\($0).")
+        || history.letterTopics[$0]?.contains(topic.text) == true
+    }
+  }
+
+  func affected(by topic: TopicName) -> [ProjectionName] {
+    var found: [ProjectionName] = []
+    while case let more = readers(of: { $0 == topic || isOutput($0, of: found) }), more != found {
+      found = more
+    }
+    return found
+  }
+
+  /// Throws if the tables or the change topics of a projection cannot be replaced.
+  func requireErasable(_ name: ProjectionName) async throws {
+    try requireNoKeptTables(of: name)
+    try requireNoStaleChanges(of: name)
+    guard let entry = history.entries[name], !entry.isDropped else { return }
+    guard let inUse = self[name]?.live?.commit, inUse.state.revision == entry.latest else {
+      throw DeclaredProjectionError(
+        "the latest revision of \(name) is not in use",
+        hint: "wait for its build, or correct its file; see `varve projections list`")
+    }
+    let log = context.log
+    if let topic = log.compactedHistory(of: inUse.declaration).first {
+      throw DeclaredProjectionError(
+        "\(name) cannot be rebuilt without the key, because it needs events that compaction removes from \(topic)",
+        hint: "drop \(name) with --tables and --topics first")
+    }
+    guard let loss = try await context.blocking({ try DeclarationPlan.loss(of: inUse.state, log) }) else {
+      return
+    }
+    throw DeclaredProjectionError(
+      "\(name) cannot be rebuilt without the key, because \(loss)",
+      hint: "first give up those events with `varve replay --projection \(name) --accept-loss`")
+  }
+
+  fileprivate func requireNoKeptTables(of name: ProjectionName) throws {
+    guard history.entries[name]?.drop?.deletesTables == false else { return }
+    throw DeclaredProjectionError(
+      "the dropped projection \(name) has kept its tables",
+      hint: "delete the tables with `varve projections drop \(name) --tables`")
+  }
+
+  fileprivate func requireNoStaleChanges(of name: ProjectionName) throws {
+    let published = try (self[name]?.schema.changes ?? [:]).keys.map {
+      try ChangeTopic.name(of: $0, in: name)
+    }
+    for topic in changeTopics(of: name) where !published.contains(topic) {
+      if try context.log.topic(topic).partitions[0].nextOffset == .zero { continue }
+      throw DeclaredProjectionError(
+        "\(topic) has rows that \(name) no longer keeps up to date",
+        hint: "delete the topic with `varve log topic delete \(topic) --yes`")
+    }
+  }
+
+  /// Records a step together with the revisions that rebuild its readers. The caller holds `changing`.
+  func append(_ step: ErasureStep, rebuilding readers: [ProjectionName]) async throws {
+    var step = step
+    step.projections = readers.map(\.text)
+    var records = [try EncodedCommand.record(ByteBuffer("erasure"), step)]
+    for latest in history.declared where readers.contains(latest.name) {
+      var event = latest.event
+      event.revision = Int32(clamping: history.nextNumber(of: latest.name))
+      (event.buildRevision, event.actor, event.timeMs) = (
+        event.revision, step.actor, context.time.wall.milliseconds
+      )
+      records.append(try event.record(of: latest.name))
+    }
+    try await append(records)
+  }
+}
