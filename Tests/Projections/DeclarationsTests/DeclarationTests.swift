@@ -233,7 +233,8 @@ extension Diagnostic {
 
   @Test(arguments: [
     ("-- @on *\nPUT a;\n-- @on null\ndelete from a where id = :_key;", false),
-    ("-- @on Opened\nPUT a;\n-- @on *\nPUT a;", false),
+    ("-- @on *\nPUT a;", true),
+    ("-- @errors skip\n-- @on *\nPUT a;\n-- @on null\ndelete from a where id = :_key;", true),
     ("-- @on Opened\nPUT a;", true),
     ("-- @on Opened\nPUT a;\n-- @on *\nPUT b;", true),
     ("-- @on *\nupdate a set n = n + 1 where id = :_key;", true),

@@ -86,6 +86,9 @@ def test_an_erased_key_is_in_no_file(request, folder, store):
         assert "cents=15" in ben["before"] and "cents=10" in ben["after"] and not anna.get("after")
         assert traces(node.data) and old_packs
         assert "erased 3 events" in erase(node)
+        (node.data / "aside-1").mkdir()
+        assert "aside-1" in erase(node, code=75)
+        (node.data / "aside-1").rmdir()
         assert traces(node.folder) == []
 
         assert [record.offset() for record in ledger.records("bank")] == [0, 2, 4]

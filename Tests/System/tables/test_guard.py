@@ -141,10 +141,14 @@ def test_no_other_writer_gets_past_the_guard(node):
     assert "guards the topic" in detour.declare(BANK.replace("{name}", "closed"), code=65).stderr
     assert "one partition" in node.run("log", "topic", "alter", "closed", "--partitions=2", code=64).stderr
     assert bank.append(event("a", "Opened", 0))["position"][0].startswith("closed-0@1.")
+    node.run("projections", "drop", "closed")
+    bank.declare()
     bank.declare(UNGUARDED)
     node.run("log", "append", "closed", '{"type": "Sent"}')
+    assert "claim to be any :_caller" in bank.declare(code=65).stderr
     # @errors passes over that event, which is older than the guard.
-    bank.declare()
+    bank.declare(UNGUARDED.replace("field type", "field type guarded"))
+    bank.declare(code=65)
     assert bank.append(event("a", "Received", 1))["versions"] == [2]
     node.run("projections", "drop", "closed")
     node.run("log", "append", "closed", "{}")
@@ -173,12 +177,48 @@ def test_an_erasure_keeps_the_decisions_about_other_keys(node):
     transfer = [event("b", "Received", 2), event("a", "Sent", 2)]
     bank.append(*transfer, key="k")
     node.run("log", "erase", "forgetting", "--key=a")
-    assert bank.append(*transfer, key="k")["repeated"] and bank.get("events/a")["events"] == []
+    assert bank.append(*transfer, key="k", status=410)["code"] == "erased" and bank.get("events/a")["events"] == []
     follower = Follower(bank, {"table": "accounts"})
     follower.connect()
     bank.append(event("a", "Opened", 1, 0))
     follower.until("put a")
     assert {key: row["cents"] for key, row in follower.rows.items()} == bank.balances() == {"a": 1, "b": 2}
+
+
+def test_an_event_is_refused_if_its_changes_cannot_be_published(node):
+    bank = Bank(node, "swelling", BANK + "-- @on Renamed (name text)\nupdate accounts set owner = :name where id = :_key;")
+    node.run("log", "topic", "alter", "changes.swelling.accounts", "--record-bytes-maximum=8KiB")
+    assert bank.append(event("a", "Opened", 1), event("a", "Renamed", 0, name="x" * 9000), status=413)["event"] == 1
+    bank.append(event("a", "Opened", 1), event("a", "Renamed", 0, name="x" * 2000))
+
+
+def test_the_reader_of_a_change_topic_gets_whole_commits(node):
+    bank = Bank(node, "upstream")
+    reader = """-- @from changes.upstream.accounts
+    create table accounts (id text primary key, cents integer check (cents < 999));
+    -- @on * (_key.id text as id, cents integer)
+    insert into accounts values (:id, :cents) on conflict (id) do update set cents = excluded.cents;
+    -- @on null (_key.id text as id)
+    delete from accounts where id = :id;"""
+    copy = Bank(node, "downstream", reader.replace("    ", ""))
+    # These changes take several batches, and the reader stops in the last one.
+    bank.append(*(event(f"{number:0300}", "Opened", number) for number in range(1000)))
+    wait("the stop", lambda: copy.get("tables/accounts")["state"] == "stopped")
+    assert copy.balances() == {}
+    node.run("projections", "drop", "downstream", "--tables")
+
+
+def test_a_stream_begins_again_when_the_type_of_its_filter_changes(node):
+    text = "-- @from {name} guarded\n-- @changes t\ncreate table t (id numeric(8,{minimum}) primary key);\n"
+    text += "-- @on * (cents integer)\ninsert into t values (:cents);"
+    bank = Bank(node, "scaled", text)
+    bank.append(event("a", "", 1))
+    whole, filtered = Follower(bank, {"table": "t"}), Follower(bank, {"table": "t", "id": 1})
+    whole.connect(), filtered.connect()
+    bank.declare(text, 2)
+    assert "delete 1" in whole.until("put 1.0")
+    filtered.until("failure"), filtered.connect()
+    assert whole.rows == filtered.rows == {1: {"id": 1}}
 
 
 def test_a_generated_client_reads_and_writes(folder):

@@ -70,8 +70,11 @@ def test_values_keep_their_types(node):
 
     page = fetch(node, "/sales/tables/sales", {"_order": "-ok", "_limit": 1})
     assert rows("tables/sales", {"_order": "-ok", "_cursor": page["next"]}) == [SECOND]
-    operation = fetch(node, "/sales/openapi.json")["paths"]["/projections/sales/tables/sales"]["get"]
-    validate(page, operation["responses"]["200"]["content"]["application/json"]["schema"])
+    document = fetch(node, "/sales/openapi.json")
+    operation = document["paths"]["/projections/sales/tables/sales"]["get"]
+    validate(
+        page, operation["responses"]["200"]["content"]["application/json"]["schema"] | {"components": document["components"]}
+    )
 
     with send(node, "/sales/changes", {"table": "sales", "ok": "true", "price": "12.5"}) as stream:
         [change] = lines(next(line for line in stream if b'"row"' in line).removeprefix(b"data:"))

@@ -151,7 +151,9 @@ package enum ErasureOperations {
         let reasons = left.map { "\($0.key) (\($0.value.obstacles.joined(separator: "; ")))" }.sorted()
         throw CommandFailure(
           .temporary, "\(subject) is recorded, but is outstanding on \(reasons.joined(separator: " and "))",
-          hint: "each node finishes the erasure as soon as it can; repeat the command to check")
+          hint:
+            "each node finishes the erasure as soon as it can, and `varve projections list` shows a build that has stopped; repeat the command to check"
+        )
       }
       try await call.node.loop.time.sleep(for: pollInterval)
     }

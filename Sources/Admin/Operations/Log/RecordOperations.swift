@@ -261,6 +261,10 @@ package enum RecordOperations {
   private static func begin(_ header: ExportHeader, into topic: Topic, byKey: Bool, _ call: NodeCall)
     async throws -> LogImport
   {
+    if let projection = topic.settings.guardedBy {
+      throw LogError.notAllowed(
+        "\(projection) guards the topic \(topic.name); import the events before the topic gets its guard")
+    }
     func run(keyedOver partitions: Int) throws -> LogImport {
       var header = header
       header.id = UUID(high: header.id.high, low: header.id.low ^ UInt64(partitions) << 32)

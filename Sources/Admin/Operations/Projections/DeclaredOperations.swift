@@ -336,12 +336,17 @@ extension NodeCall {
     try await catalogue.recordActivations()
     do {
       return try outcome.get()
+    } catch let failure as ProjectionFailure where failure.offset.value >= revision.guardedFrom ?? .max {
+      throw CommandFailure(
+        .data, "\(stored) at \(failure)",
+        hint: "the former rules stay in use; apply the former file again, or one that accepts this event")
     } catch let failure as ProjectionFailure {
       throw CommandFailure(
         .data, "\(stored) at \(failure)",
         hint: "correct the file or add `-- @errors skip`, and apply it again; or pass this event with "
           + "`varve projections skip \(name) --partition \(failure.partition.index) --offset \(failure.offset) --reason TEXT`"
-      )
+          + (revision.guardedFrom == nil
+            ? "" : "; a topic that is getting a guard takes no events until then"))
     } catch {
       try Task.checkCancellation()
       throw CommandFailure(

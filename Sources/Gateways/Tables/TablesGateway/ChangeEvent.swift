@@ -66,7 +66,7 @@ final class ChangeEvent: Sendable {
     }
     filters = try [change.key, change.filter].flatMap { object -> [ChangeFilter] in
       guard let object else { return [] }
-      return try JSONValue(parsing: object.readable, duplicateKeys: .keepEvery).object?.members.map(
+      return try JSONValue(rows: object).object?.members.map(
         ChangeFilter.init) ?? []
     }
     text = table.event(key: change.key, row: change.row, at: change.at)
@@ -85,9 +85,16 @@ struct FollowedTable: Sendable {
 
   var partition: Partition { topic.partitions[0] }
 
+  /// Nil while the projection has no such table.
+  var relation: Relation? { tables?.schema.relations.first { $0.name == name } }
+
+  private var tables: (any PublishedTables)? {
+    try? source.service.projection(projection, for: TablesClient(nil, name: nil))
+  }
+
   /// The topic also stands still if the projection was dropped, or if a new revision does not publish the table.
   var condition: TablesCondition {
-    guard let tables = try? source.service.projection(projection, for: TablesClient(nil, name: nil)) else {
+    guard let tables else {
       return .stopped
     }
     let condition = tables.condition(following: name)

@@ -28,6 +28,8 @@ final class ChangeStream: ClientStream, @unchecked Sendable {
   private let table: FollowedTable
   /// The filters as a request for rows has them.
   private var selection: [RowsRequest.Parameter] = []
+  /// The types in which the values of the filters are written.
+  private var types: [String: ColumnType] = [:]
   /// A tail ends unless it gets a subscriber at once, so it is requested only when the stream runs.
   private lazy var tail = table.source.tails.feed(table.topic.id, on: session.loop) {
     TopicTail(table, on: session.loop)
@@ -62,6 +64,7 @@ final class ChangeStream: ClientStream, @unchecked Sendable {
       } else if columns.contains(name), filters.count < columns.count {
         filters.append(try ChangeFilter(relation.column(requested: name), equals: value))
         selection.append(("\(name).eq", value))
+        types[name] = relation.column(name)?.type
       } else {
         throw TablesError.invalid(
           "a stream cannot be filtered by \(Quoting.quoted(name))",
@@ -101,14 +104,23 @@ final class ChangeStream: ClientStream, @unchecked Sendable {
   var hasEvents: Bool {
     get throws {
       if let failure = tail.failure { throw failure }
-      return !subscriber.isLive || subscriber.hasPending
+      return !subscriber.isLive || subscriber.hasPending || hasOutdatedFilters
     }
+  }
+
+  private var hasOutdatedFilters: Bool {
+    guard !types.isEmpty, let relation = table.relation else { return false }
+    return types.contains { relation.column($0.key)?.type != $0.value }
   }
 
   func subscribe() { tail.add(subscriber) }
   func unsubscribe() { tail.remove(subscriber) }
 
   func writeNext(_ response: ResponseWriter) async throws {
+    if hasOutdatedFilters {
+      try await response.write(ByteBuffer("id: start\n\n"))
+      throw TablesError.schemaIsChanging(table.projection)
+    }
     switch phase {
     case .needsSnapshot: try await writeSnapshot(response)
     case .starting(let resumes):

@@ -29,6 +29,7 @@ extension PublishedSchema {
     return operation.accepts(.json(.array(of: .named("NewEvent", .object(members)))))
       .responds(200, "The events are durable.", .json(.named("Appended", appended)))
       .responds(409, "A key has another version.", .json(.failure))
+      .responds(410, "The events were appended earlier, and have been erased.", .json(.failure))
       .responds(413, "The events are too large.", .json(.failure))
   }
 

@@ -229,6 +229,7 @@ extension TablesError {
       case .invalid: 400
       case .unauthenticated: 401
       case .wrongVersion: 409
+      case .erased: 410
       case .tooLarge: 413
       case .rejected, .keyReused: 422
       case .busy: 429

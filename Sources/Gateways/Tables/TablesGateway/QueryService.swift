@@ -146,7 +146,7 @@ public final class QueryService: Sendable {
     guard let page = try await rows(request, of: name, for: client, unless: { _, _ in false })?.bytes else {
       preconditionFailure("a request without a condition has a result")
     }
-    return try JSONValue(parsing: page.readable, duplicateKeys: .keepEvery)
+    return try JSONValue(rows: page)
   }
 
   /// Returns nil without running a query if the client has the result for the version of the tables.

@@ -95,6 +95,9 @@ extension EventLog {
     for partition in topic.partitions where try shared.files.exists(partition.directory.aside) {
       found.append(partition.directory.aside)
     }
+    // A recovery moves the former log and tables into such a folder of the data directory.
+    for entry in try shared.files.list(path.parent)
+    where entry.name.hasPrefix("\(SegmentDirectory.asideName)-") { found.append(path.parent / entry.name) }
     return found
   }
 }

@@ -36,8 +36,10 @@ extension Declaration {
     let written = Dictionary(grouping: reading, by: \.label).values.map { group in
       Set(group.flatMap(\.statements).compactMap { $0.write?.table })
     }
-    let takesEveryType = ignoredTypes.isEmpty && reading.contains { $0.selector.events == .others }
-    return !takesEveryType || Set(written).count > 1 || !warnings(compactedTopics: [topic]).isEmpty
+    let takesEveryRecord =
+      ignoredTypes.isEmpty && errorPolicy.rejectsMaximum == 0
+      && Set(reading.map(\.selector.events)).isSuperset(of: [.others, .tombstones])
+    return !takesEveryRecord || Set(written).count > 1 || !warnings(compactedTopics: [topic]).isEmpty
   }
 
   /// Recognizes the usual ways to make a row a function of the last record of its key.

@@ -188,6 +188,16 @@ final class ChangePublisher {
     return 0
   }
 
+  /// False if the topic would refuse the record of a change.
+  func fits(_ change: RowChange) -> Bool {
+    guard change.table == relation.name, let topic else { return true }
+    // An eighth is left for the marks. In JSON a byte takes six at most, and a value may be in the key or a filter too.
+    let limit = topic.partition.settings.recordBytesMaximum / 8 * 7
+    if change.row.memoryBytes * 12 < limit { return true }
+    let record = topic.record(change, ChangeOrigin(at: [], generation: 0))
+    return record.headers.reduce(record.contentBytes) { $0 + ($1.value?.count ?? 0) } < limit
+  }
+
   /// Takes the place of `publish` for a transaction whose changes do not fit into memory. The next `reconcile` publishes its effect.
   func postpone(in writer: TableWriter) throws(DatabaseError) {
     mark.stamp = ""

@@ -50,7 +50,7 @@ public struct Revision: Equatable, Sendable {
   public var actor: String { event.actor }
   public var milliseconds: Int64 { event.timeMs }
   /// The offset of the first event that the guard has accepted; nil if the revision has no guard.
-  var guardedFrom: Int64? { event.hasGuardedFrom ? event.guardedFrom : nil }
+  public var guardedFrom: Int64? { event.hasGuardedFrom ? event.guardedFrom : nil }
 
   init(_ event: ProjectionDeclared) throws {
     guard let name = ProjectionName(event.projection), (1..<Int32.max).contains(event.revision),
@@ -143,6 +143,7 @@ public struct DeclarationHistory: Sendable {
   private(set) var erasures: [ErasureStep] = []
   /// The topics to which each projection has ever sent rejected events.
   private(set) var letterTopics: [ProjectionName: Set<String>] = [:]
+  private(set) var erasedReceipts: Set<String> = []
   private(set) var next = LogOffset.zero
   private(set) var lostRecords = 0
 
@@ -223,6 +224,7 @@ public struct DeclarationHistory: Sendable {
       letterTopics[name, default: []].insert(event.topic)
     } else if let step = try ErasureStep(record) {
       erasures.append(step)
+      erasedReceipts.formUnion(step.receiptIds)
       for name in step.projections.compactMap({ ProjectionName($0) }) {
         let number = nextNumber(of: name)
         entries[name]?.erasedBefore = number
@@ -263,4 +265,17 @@ extension ByteBuffer {
 
 extension Record {
   func header(_ name: String) -> String? { headers.last { $0.key.hasSameBytes(as: name) }?.value?.utf8Text }
+}
+
+extension RecordView {
+  func header(_ name: String) -> ByteBuffer? {
+    var headers = headers
+    while let header = headers.next() {
+      guard header.key.byteCount == name.utf8.count, header.name == name, let value = header.value else {
+        continue
+      }
+      return ByteBuffer(copying: value)
+    }
+    return nil
+  }
 }

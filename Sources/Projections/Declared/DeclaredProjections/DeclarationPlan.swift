@@ -47,8 +47,8 @@ public struct DeclarationPlan: Sendable {
   private var passedGaps: Positions = [:]
   /// A revision that a repair has removed, and that is stored again as it was.
   private var restored: Revision?
-  /// The offset since which the projection has guarded its topic without a break.
-  private var guardedFrom: Int64?
+  /// The latest revision with a guard, if the projection has guarded the same topic without a break.
+  private var guarding: Revision?
 
   private var descriptorSets: [ByteBuffer] {
     declaration.inputs.contains(where: \.isProtobuf) ? declaration.schemas.descriptorSets : []
@@ -141,7 +141,7 @@ public struct DeclarationPlan: Sendable {
       throw DeclaredProjectionError(
         "\(topic) is compacted, so the tables of \(declaration.name) could not be rebuilt",
         hint:
-          "only `@on *` with an upsert of whole rows by :_key, and `@on null` with their deletion, need no earlier events; "
+          "only `@on *` with an upsert of whole rows by :_key, and `@on null` with their deletion, need no earlier events, unless @errors skips some; "
           + "with --accept-loss, the file is applied anyway")
     }
     for topic in declaration.topics where log.hasTopic(topic) && base?.topics.contains(topic) != true {
@@ -214,10 +214,14 @@ public struct DeclarationPlan: Sendable {
       throw DeclaredProjectionError(
         "the node writes the topic \(guarded) itself, so the topic cannot be guarded")
     }
+    if let writer = context.history.withLock({ $0.declared.first { $0.event.deadLetters == guarded.text } }) {
+      throw DeclaredProjectionError(
+        "\(writer.name) sends its rejected events to \(guarded), so the topic cannot be guarded")
+    }
     guard log.hasTopic(guarded) else { return }
     let topic = try log.topic(guarded)
     if topic.settings.guardedBy == name {
-      guardedFrom = previous?.revisions.filter { $0.topics == [guarded] }.compactMap(\.guardedFrom).last
+      guarding = previous?.revisions.last { $0.topics == [guarded] && $0.guardedFrom != nil }
     } else if let other = topic.settings.guardedBy {
       throw DeclaredProjectionError(
         "\(other) guards the topic \(guarded) already", hint: "read the topic without `guarded`")
@@ -226,9 +230,28 @@ public struct DeclarationPlan: Sendable {
         "\(guarded) has several partitions, but a guarded topic has one", hint: "choose a new topic")
     } else if topic.partitions[0].extent().count > 0 {
       warnings.append(
-        "the events that \(guarded) has are taken as they are, including their callers; its other writers are refused from now on"
+        "the events that \(guarded) has are taken as they are; its other writers are refused from now on")
+    }
+    if lostTopics.isEmpty { _ = try hasForeignEvents(topic) }
+  }
+
+  /// True if a topic has events that no guard has accepted. Throws if the rules would trust the callers of those events.
+  private func hasForeignEvents(_ topic: Topic) throws -> Bool {
+    let vouched =
+      previous?.latest.id(of: topic.name) == topic.id.description ? previous?.drop?.guardedEnd : nil
+    guard guarding?.event.hasForeignEvents ?? (topic.partitions[0].nextOffset.value != vouched ?? 0) else {
+      return false
+    }
+    if declaration.handlers.flatMap(\.statements).flatMap(\.parameters).contains(where: {
+      $0.name == "_caller"
+    }) {
+      throw DeclaredProjectionError(
+        "\(topic.name) has events from a time without a guard, when any writer could claim to be any :_caller",
+        hint:
+          "choose a new topic; or, if you trust those writers, use `_header.\(EventInput.callerHeader) text as caller` in the signatures"
       )
     }
+    return true
   }
 
   // MARK: Reasons why tables cannot be computed again
@@ -325,10 +348,12 @@ public struct DeclarationPlan: Sendable {
       if !options.rebuilds || !passedGaps.isEmpty { event.buildRevision = before.buildRevision }
     }
     if let topic = declaration.guardedTopic {
+      event.hasForeignEvents = try hasForeignEvents(context.log.topic(topic))
       // After a loss, the events that remain may depend on lost ones.
       let isComplete = !options.acceptsLoss || !keptSources.isEmpty && passedGaps.isEmpty
       event.guardedFrom =
-        try (isComplete ? guardedFrom : nil) ?? context.log.partition(PartitionID(topic, 0)).nextOffset.value
+        try (isComplete ? guarding?.guardedFrom : nil)
+        ?? context.log.partition(PartitionID(topic, 0)).nextOffset.value
     }
     // No revision returns to tables with erased events.
     event.buildRevision = max(event.buildRevision, Int32(clamping: previous?.erasedBefore ?? 0))

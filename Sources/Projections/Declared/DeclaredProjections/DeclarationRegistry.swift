@@ -321,6 +321,14 @@ public final class DeclarationRegistry: TableRegistry {
     try await passOnSources(of: topics, in: name)
     var event = ProjectionDropped()
     (event.projection, event.actor, event.deletesTables) = (name.text, actor, deletesTables)
+    if let latest = history.entries[name]?.latest, !latest.event.hasForeignEvents, latest.guardedFrom != nil,
+      try latest.deletedTopic(in: context.log) == nil
+    {
+      // A repeated drop finds the topic open.
+      event.guardedEnd =
+        try history.entries[name]?.drop?.guardedEnd ?? latest.partitions(in: context.log).first?.nextOffset
+        .value ?? 0
+    }
     try await append([try event.record(of: name)])
     try await correctGuards()
     for topic in topics { try await context.log.deleteTopic(topic) }

@@ -61,8 +61,12 @@ final class DeclaredContext: Sendable {
 
   /// The decisions about events that still exist, and not about those of a deleted topic of the same name.
   func decisions(about projection: ProjectionName) -> [OperatorDecision] {
-    engine.decisions.skips(of: projection).filter {
-      $0.topicID == (try? log.topic($0.partition.topic))?.id.description
+    // A decision about an accepted event may date from the build of a revision without a guard.
+    func isAccepted(_ offset: LogOffset) -> Bool {
+      offset.value >= history.withLock { $0.entries[projection]?.latest.guardedFrom } ?? .max
+    }
+    return engine.decisions.skips(of: projection).filter {
+      !isAccepted($0.offset) && $0.topicID == (try? log.topic($0.partition.topic))?.id.description
     }
   }
 

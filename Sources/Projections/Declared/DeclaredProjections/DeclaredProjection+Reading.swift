@@ -306,6 +306,9 @@ extension DeclaredProjection {
       if !state.holdsLog {
         return "it has made no progress for a week, and no longer holds back retention"
       }
+      if let (error, time) = state.guardFailure, context.time.monotonic.since(time) < .seconds(600) {
+        return "the guard could not take events: \(error)"
+      }
       if let failure = state.snapshots.failure { return "taking a snapshot failed: \(failure)" }
       return state.maintenance.failure.map { "sending dead letters or holding back retention failed: \($0)" }
     }

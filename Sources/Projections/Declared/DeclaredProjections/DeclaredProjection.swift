@@ -32,6 +32,8 @@ public final class DeclaredProjection: Sendable {
     var newestReady = 0
     var lifeCycle = TablesLifeCycle()
     var holdsLog = true
+    /// The last error that has kept the guard from writing. The tables have not stopped, since the log lacks those events.
+    var guardFailure: (error: any Error, time: MonotonicInstant)?
     var sizeBytes = 0
     var lags: [PartitionID: LagTracker] = [:]
     var lagCheck: (time: MonotonicInstant, isBehind: Bool)?

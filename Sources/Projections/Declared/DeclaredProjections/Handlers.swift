@@ -58,7 +58,7 @@ struct DecodedEvents: Sendable {
   var types: [String] = []
   var faults: [Int: Fault] = [:]
   /// The key of each event, if the topic is guarded.
-  var keys: [KeyHistory?] = []
+  var keys: [(history: KeyHistory, version: Int64)?] = []
   var receipts: [Int: (Receipt, time: Int64)] = [:]
   fileprivate var typeIndexes: [String: Int] = [:]
   fileprivate var bytes = 0
@@ -157,7 +157,8 @@ final class HandlerDecoder {
         }
         if isGuarded {
           if let key = record.key {
-            output.keys.append(KeyHistory(of: key.withUnsafeBytes { ByteBuffer(copying: $0) }))
+            let version = record.header(AppendDraft.versionHeader).flatMap { Int64($0.utf8Text) }
+            output.keys.append((KeyHistory(of: ByteBuffer(copying: key)), version ?? 0))
           } else {
             output.keys.append(nil)
           }

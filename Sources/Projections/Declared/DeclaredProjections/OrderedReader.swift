@@ -2,6 +2,7 @@ import Core
 import Log
 import Projections
 import Protobuf
+import Publishing
 import Runtime
 
 /// A reader of all partitions of a projection, in the one order that every node and every replay follows.
@@ -44,6 +45,8 @@ final class OrderedReader {
 
   /// The end of the group of transactions that is being read.
   private var groupEnd: Positions?
+  /// The change topics of which a commit is being read, each with the end of that commit once its last batch has been seen.
+  private var commitEnds: Positions = [:]
   /// The partitions of the steps that the limits have cut short.
   private var limited: Set<PartitionID> = []
   private let revision: Revision
@@ -61,7 +64,7 @@ final class OrderedReader {
     transactions = TransactionIndex(revision, in: log, from: positions)
   }
 
-  var isWithinTransaction: Bool { groupEnd != nil }
+  var isWithinTransaction: Bool { groupEnd != nil || !commitEnds.isEmpty }
 
   /// The next piece, which the caller passes with `advance`; nil if there is none now.
   ///
@@ -89,6 +92,7 @@ final class OrderedReader {
       }
       guard let batch = try await queue.batch(at: 0) else {
         try requireAccepted(LogOffset(position)..<LogOffset(stable), in: queue.partition)
+        commitEnds[id] = nil
         return Piece(partition: id, batch: nil, offsets: position..<min(end, stable))
       }
       if let gap = batch.gap(from: LogOffset(position)) { try requireAccepted(gap, in: queue.partition) }
@@ -97,6 +101,13 @@ final class OrderedReader {
       let isHidden = isOpen || !queue.hasEvents(batch)
       if limits == nil && !isHidden && batch.header.attributes.isTransactional {
         guard try await extend(&groupEnd, over: batch, of: id, from: positions) else { return nil }
+      }
+      if limits == nil && queue.hasChanges {
+        if try batch.leavesCommitOpen() {
+          commitEnds[id] = .max
+        } else if commitEnds[id] != nil {
+          commitEnds[id] = batch.header.nextOffset
+        }
       }
       return Piece(
         partition: id, batch: isHidden ? nil : batch,
@@ -107,6 +118,7 @@ final class OrderedReader {
   func advance(_ partition: PartitionID, to position: Int64) {
     positions[partition] = position
     queues[partition]?.remove(before: position)
+    if let end = commitEnds[partition], position >= end { commitEnds[partition] = nil }
     if !limited.isEmpty { overtaken = limited }
     if let groupEnd, positions.reaches(groupEnd) { self.groupEnd = nil }
   }
@@ -311,12 +323,14 @@ final class OrderedReader {
 /// The batches of a partition that were read and not yet passed.
 private final class BatchQueue {
   let partition: Partition
+  let hasChanges: Bool
   var isErased: RecordErasure.Predicate?
   private var subscription: LogSubscription
   private var batches: ArraySlice<RecordBatch> = []
 
   init(_ partition: Partition, _ subscription: LogSubscription) {
     (self.partition, self.subscription) = (partition, subscription)
+    hasChanges = partition.settings.changeSources != nil
   }
 
   func batch(at index: Int) async throws(LogError) -> RecordBatch? {

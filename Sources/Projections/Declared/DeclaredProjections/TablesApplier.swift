@@ -359,7 +359,7 @@ final class TablesApplier {
     while true {
       do {
         return try await commit { tables, new in
-          let (draft, decoded) = try await round.decide(in: tables)
+          let (draft, decoded) = try await round.decide(in: tables, for: publishers)
           let end = first + Int64(draft.records.count)
           let chunk = Chunk(decoded: decoded, positions: [partition: end], orderOffset: state.orderOffset)
           try await account(for: chunk, decoded.events.indices, in: &new, tables)

@@ -35,7 +35,9 @@ extension SQLChecker {
       guard kind != "CONSTR_FOREIGN" else {
         throw item.error(
           "foreign keys are not supported",
-          hint: "remove it, and delete the dependent rows with a second statement in the handler")
+          hint:
+            "remove it; a handler can check for the row with `where exists`, and delete dependent rows with a second statement"
+        )
       }
       try item.allow("contype", "conname", "keys", "raw_expr", "initially_valid")
       func name(_ reported: [String], _ parts: [String]) {

@@ -30,6 +30,7 @@ public struct AppendRequest: Codable, Sendable {
       case wrongVersion = "wrong_version"
       case rejected
       case keyReused = "idempotency_key_reused"
+      case erased
       case tooLarge = "too_large"
       case busy = "too_many_requests"
       case stopped

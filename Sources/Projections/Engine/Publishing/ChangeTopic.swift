@@ -250,3 +250,26 @@ extension Relation {
     return "SELECT \(values.joined(separator: ", ")) FROM \(DynamicSQL.quoted(name))"
   }
 }
+
+extension JSONValue {
+  /// Parses rows or parts of them. A column of the type json may repeat a key, and is nested within its row.
+  package init(rows: ByteBuffer) throws(JSONError) {
+    try self.init(
+      parsing: rows.readable, limits: JSONLimits(depthMaximum: JSONLimits.deepestPossible),
+      duplicateKeys: .keepEvery)
+  }
+}
+
+extension RecordBatch {
+  /// True if a commit in a change topic goes on after this batch. That is unknown once compaction has removed the last record.
+  package func leavesCommitOpen() throws(RecordError) -> Bool {
+    let payload = try payload()
+    var records = RecordIterator(header, payload: payload.readable)
+    while let record = try records.next() {
+      if record.offset == header.lastOffset, let change = PublishedChange(record.owned().record) {
+        return change.commit == nil
+      }
+    }
+    return false
+  }
+}

@@ -34,11 +34,13 @@ package struct KeyHistory: Hashable, Sendable {
     ) { row throws(DatabaseError) in (try row.take(Int64.self), try row.take(Int64.self)) }
   }
 
-  package func add(_ offset: Int64, to tables: TableWriter) throws(DatabaseError) {
+  /// - Parameter version: the version that the guard has recorded, which stays valid if earlier events are lost; 0 if there is none.
+  package func add(_ offset: Int64, version: Int64, to tables: TableWriter) throws(DatabaseError) {
     try tables.write(
       """
       INSERT INTO varve_events (event_key, version, event_offset)
-      VALUES (?1, coalesce((SELECT version FROM varve_events WHERE event_key = ?1 ORDER BY version DESC LIMIT 1), 0) + 1, ?2)
-      """, key, offset)
+      VALUES (?1, coalesce(
+        (SELECT version + 1 FROM varve_events WHERE event_key = ?1 AND version >= ?3 ORDER BY version DESC LIMIT 1), ?3), ?2)
+      """, key, offset, (1...offset + 1).contains(version) ? version : 1)
   }
 }

@@ -109,8 +109,8 @@ public final class TableDiff: Sendable {
   private static func conflicts(_ old: ByteBuffer, _ new: ByteBuffer) throws(DatabaseError) -> Bool {
     do {
       let (old, new) = (
-        try JSONValue(parsing: old.readable, duplicateKeys: .keepEvery),
-        try JSONValue(parsing: new.readable, duplicateKeys: .keepEvery)
+        try JSONValue(rows: old),
+        try JSONValue(rows: new)
       )
       return (old.object?.members ?? []).contains { member in
         new[member.key].map { !$0.text().utf8.elementsEqual(member.value.text().utf8) } ?? false
@@ -146,8 +146,13 @@ public final class TableDiff: Sendable {
   public func publish(_ origin: ChangeOrigin, endingWith headers: [RecordHeader] = []) async throws -> Int {
     var records: [Record] = []
     var (count, bytes) = (0, 0)
-    // The rows of a table that was empty are numbered from 1.
-    while var row = try database.run("SELECT * FROM pending WHERE rowid = ?1", (count + 1).sqlValue) {
+    // Deletions come first, because a reader may take an old key such as 1.0 and a new key such as 1.00 for the same.
+    try database.run("UPDATE pending SET rowid = rowid - (1 << 62) WHERE value IS NULL")
+    var last = Int64.min
+    while var row = try database.run(
+      "SELECT rowid, * FROM pending WHERE rowid > ?1 ORDER BY rowid LIMIT 1", .integer(last))
+    {
+      last = try row.take()
       if bytes >= ChangeTopic.batchBytes {
         try Task.checkCancellation()
         try await topic.append(records)

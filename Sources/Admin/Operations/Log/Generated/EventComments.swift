@@ -133,8 +133,10 @@ enum EventComments {
     varve.declarations.v1.ProjectionDeclared.reserved_prefixes The beginnings of the names of reserved topics at that time, which depend on the configuration.
     varve.declarations.v1.ProjectionDeclared.dead_letters The topic for rejected events, if the file names one.
     varve.declarations.v1.ProjectionDeclared.guarded_from Set if the projection guards its topic. The guard has accepted the events from this offset on, so none of them may be rejected.
+    varve.declarations.v1.ProjectionDeclared.has_foreign_events True if the guarded topic has events that no guard has accepted, whose callers may be forged.
     varve.declarations.v1.ProjectionDropped A projection was ended. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped.deletes_tables True if every node deletes its tables.
+    varve.declarations.v1.ProjectionDropped.guarded_end The end of its guarded topic, if all events of that topic have passed the guard.
     varve.declarations.v1.RevisionActivated The leader's tables in use have a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
     varve.declarations.v1.RejectsCopied An operator has copied rejected events of a projection to a topic. Stored in the topic varve.declarations.
     varve.declarations.v1.ErasureRequested Every node is to erase the events of a key, or the records that were computed from those events. Stored in the topic varve.declarations, in one batch with the revisions that rebuild the readers of the topics.
@@ -143,6 +145,7 @@ enum EventComments {
     varve.declarations.v1.ErasureRequested.step 0 for the key's own topic. Each further step has the topics that the projections of the previous step write.
     varve.declarations.v1.ErasureRequested.projections The projections that have ever read the topics. Their earlier tables are deleted. The last step has none.
     varve.declarations.v1.ErasureRequested.change_topic_ids The IDs of the change topics of the earlier steps. All dead letters from these topics are erased.
+    varve.declarations.v1.ErasureRequested.receipt_ids The IDs of the receipts of recent requests that lose events, so that no retry brings those events back.
     varve.declarations.v1.ErasedTopic A topic in a step of an erasure.
     varve.declarations.v1.ErasedTopic.timeline The timeline to which the offsets belong.
     varve.declarations.v1.ErasedTopic.end_offsets The end of each partition. Later records stay.

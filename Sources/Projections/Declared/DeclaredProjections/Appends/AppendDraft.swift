@@ -22,11 +22,14 @@ struct AppendDraft {
   private var verdicts: [Verdict] = []
   private let input: EventInput
   private let log: EventLog
+  /// The IDs of the receipts whose events were erased.
+  private let erased: Set<String>
   let time: Int64
   private var versions: [KeyHistory: Int64] = [:]
   private var receipts: [String: (receipt: Receipt, end: Int)] = [:]
 
-  init(_ partition: PartitionID, _ input: EventInput, at time: Int64, in log: EventLog) {
+  init(_ partition: PartitionID, _ input: EventInput, at time: Int64, erased: Set<String>, in log: EventLog) {
+    self.erased = erased
     (self.partition, self.input, self.time, self.log) = (partition, input, time, log)
   }
 
@@ -88,6 +91,9 @@ struct AppendDraft {
 
   private func repetition(of receipt: Receipt, in tables: TableReader) async throws(DatabaseError) -> Verdict?
   {
+    if erased.contains(receipt.id) {
+      return .settled(.refused(.init(.erased, "the events were appended earlier, and have been erased")))
+    }
     let reuse = Verdict.settled(.refused(.init(.keyReused, "this Idempotency-Key was used for other events")))
     if let (earlier, end) = receipts[receipt.id] {
       return earlier.content == receipt.content

@@ -59,7 +59,9 @@ final class Appender: @unchecked Sendable {
     else {
       return refuse(.invalid, "the projection does not read JSON from the topic \(partition.topic)")
     }
-    let empty = AppendDraft(partition, input, at: projection.context.time.wall.milliseconds, in: log)
+    let empty = AppendDraft(
+      partition, input, at: projection.context.time.wall.milliseconds,
+      erased: projection.context.history.withLock { $0.erasedReceipts }, in: log)
     // Events that are in the log count, even if the tables fail afterwards and have to apply them again.
     var outcomes: [AppendRequest.Outcome]?
     defer { if let outcomes { respond(to: requests) { .success(outcomes[$0]) } } }
@@ -84,6 +86,9 @@ final class Appender: @unchecked Sendable {
         refuse(owner == nil || owner == projection.name.text ? .unavailable : .invalid, reason)
       default: respond(to: requests) { _ in .failure(error.cause) }
       }
+    } catch let error as DeclaredProjectionError where outcomes == nil {
+      projection.update { $0.guardFailure = (error, projection.context.time.monotonic) }
+      refuse(.unavailable, "the tables have reached a limit")
     } catch {
       if outcomes == nil { refuse(.unavailable, "the tables cannot be written now") }
       throw error

@@ -32,7 +32,9 @@ final class Guard {
   }
 
   /// Leaves the effects of the accepted events in the open transaction.
-  func decide(in tables: Tables) async throws -> (draft: AppendDraft, events: DecodedEvents) {
+  func decide(in tables: Tables, for publishers: [ChangePublisher]) async throws -> (
+    draft: AppendDraft, events: DecodedEvents
+  ) {
     var (accepted, tried) = ((draft: empty, events: DecodedEvents()), (draft: empty, events: DecodedEvents()))
 
     do {
@@ -58,7 +60,24 @@ final class Guard {
       _ = try refuse(after: error, in: tried.draft)
       throw Repetition()
     }
+    try requirePublishable(accepted.draft, by: publishers)
     return accepted
+  }
+
+  /// An accepted event whose changes cannot be published would stop the tables for good.
+  private func requirePublishable(_ draft: AppendDraft, by publishers: [ChangePublisher]) throws(Repetition) {
+    let reason = "the changed rows are too large to be published"
+    if runner.writer.hasDroppedChanges {
+      let starts = draft.origins.indices.filter { draft.origins[$0].event == 0 }
+      for start in starts.suffix(max(1, starts.count - 1)) {
+        _ = refuse(start, in: draft, start == 0 ? .tooLarge : .busy, reason)
+      }
+      if !starts.isEmpty { throw Repetition() }
+    }
+    for (index, change) in runner.writer.changes where !publishers.allSatisfy({ $0.fits(change) }) {
+      _ = refuse(index, in: draft, .tooLarge, reason)
+      throw Repetition()
+    }
   }
 
   /// Decodes and applies the new records of a draft. If a request is refused, none of them has an effect, and its index is returned.

@@ -11,7 +11,7 @@ package struct Receipt: Equatable, Sendable {
   static let header = "varve_request"
   private static let digestLength = 32
 
-  /// A digest of the caller and the idempotency key.
+  /// A digest of the projection, the caller and the idempotency key.
   let id: String
   /// A digest of the events.
   let content: String
@@ -20,7 +20,7 @@ package struct Receipt: Equatable, Sendable {
   /// Nil for a request without an idempotency key.
   init?(of request: AppendRequest) {
     guard let key = request.idempotencyKey else { return nil }
-    id = Self.digest([request.caller.map { ByteBuffer($0) }, ByteBuffer(key)])
+    id = Self.digest([ByteBuffer(request.projection), request.caller.map { ByteBuffer($0) }, ByteBuffer(key)])
     // The idempotency key keeps the digest from confirming a guess at an erased event.
     var parts: [ByteBuffer?] = [ByteBuffer(key), ByteBuffer(request.topic)]
     for event in request.events { parts += [event.key, event.type.map { ByteBuffer($0) }, event.value] }
@@ -36,15 +36,8 @@ package struct Receipt: Equatable, Sendable {
   }
 
   init?(in record: borrowing RecordView) {
-    var headers = record.headers
-    while let header = headers.next() {
-      guard header.key.byteCount == Self.header.utf8.count,
-        header.key.withUnsafeBytes({ $0.elementsEqual(Self.header.utf8) }), let value = header.value
-      else { continue }
-      self.init(parsing: value.withUnsafeBytes { ByteBuffer(copying: $0) })
-      return
-    }
-    return nil
+    guard let header = record.header(Self.header) else { return nil }
+    self.init(parsing: header)
   }
 
   package var bytes: ByteBuffer {
@@ -67,7 +60,9 @@ extension DecodedEvents {
     if keys.isEmpty && receipts.isEmpty { return }
     var last: EventPosition?
     for index in range {
-      if !keys.isEmpty { try keys[index]?.add(events[index].offset, to: tables.writer) }
+      if !keys.isEmpty, let (history, version) = keys[index] {
+        try history.add(events[index].offset, version: version, to: tables.writer)
+      }
       if let (receipt, time) = receipts[index] {
         // Neither a wrong clock nor a wrong timestamp alone can make receipts expire.
         let position = EventPosition(

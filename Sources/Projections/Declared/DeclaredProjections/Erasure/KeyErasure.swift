@@ -23,6 +23,8 @@ public struct KeyErasure: Sendable {
   /// The number of events, and of rows of each table, that a plan lists.
   public static let listedMaximum = 100
   private static let pageRows = 500
+  /// The number of the latest requests whose retries are refused.
+  private static let receiptsMaximum = 10_000
 
   public private(set) var events = 0
   public private(set) var firstEvents: [(partition: Int, offset: Int64)] = []
@@ -34,6 +36,7 @@ public struct KeyErasure: Sendable {
   private let digest: ByteBuffer
   private let isErased: RecordErasure.Predicate
   private var counted: Positions = [:]
+  private var receipts: ArraySlice<String> = []
   private var context: DeclaredContext { registry.context }
 
   public init(of key: ByteBuffer, in name: TopicName, _ registry: DeclarationRegistry) async throws {
@@ -82,6 +85,12 @@ public struct KeyErasure: Sendable {
     while let record = try records.next() {
       guard isErased(record) else { continue }
       events += 1
+      if let receipt = Receipt(in: record), receipt.id != receipts.last,
+        record.timestamp > context.time.wall.milliseconds - EngineTables.replyRetentionMilliseconds
+      {
+        receipts.append(receipt.id)
+        receipts = receipts.suffix(Self.receiptsMaximum)
+      }
       if events <= Self.listedMaximum { firstEvents.append((partition, record.offset)) }
     }
   }
@@ -94,6 +103,21 @@ public struct KeyErasure: Sendable {
     return registry.history.declared.filter { $0.topics.contains(topic.name) }
   }
 
+  /// An open Kafka transaction hides the later events from a trial, although they are acknowledged.
+  private func awaitTransactions(in revision: Revision) async throws {
+    let deadline = context.time.monotonic.advanced(by: Failover.waitMaximum)
+    for (partition, end) in try revision.partitions(in: context.log).map({ ($0, $0.extent().end) }) {
+      while partition.lastStableOffset < end {
+        guard context.time.monotonic < deadline else {
+          throw DeclaredProjectionError(
+            "a Kafka transaction is open in \(partition.id)",
+            hint: "nothing was erased; try again once the transaction has ended")
+        }
+        try await context.time.sleep(for: Failover.retryInterval)
+      }
+    }
+  }
+
   private func withTrials<Output: Sendable>(
     of revisions: ArraySlice<Revision>, _ body: ([Trial]) async throws -> Output
   ) async throws -> Output {
@@ -101,6 +125,7 @@ public struct KeyErasure: Sendable {
     guard let reader = registry[revision.name], let applied = reader.live?.state.positions else {
       throw Self.changedMeanwhile
     }
+    try await awaitTransactions(in: revision)
     return try await EventLoop.with(
       name: "trial-\(revision.name)", pool: context.loop.pool, time: context.time
     ) { loop in
@@ -263,6 +288,7 @@ public struct KeyErasure: Sendable {
       (step.keyDigest, step.actor) = (digest, actor)
       for trial in trials { try await advance(trial) }
       try await recorded.countEvents(before: step)
+      step.receiptIds = Array(recorded.receipts)
       try await registry.append(step, rebuilding: registry.readers { $0 == topic.name })
     }
     return recorded

@@ -51,6 +51,9 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   var hasGuardedFrom: Bool { self._guardedFrom != nil }
   mutating func clearGuardedFrom() { self._guardedFrom = nil }
 
+  /// True if the guarded topic has events that no guard has accepted, whose callers may be forged.
+  var hasForeignEvents: Bool = false
+
   private var _guardedFrom: Int64?
 
   init() {}
@@ -69,6 +72,7 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .repeated(11, .string, MemoryLayout<Self>.offset(of: \.reservedPrefixes)),
     .plain(12, .string, MemoryLayout<Self>.offset(of: \.deadLetters)),
     .optional(13, .int64, MemoryLayout<Self>.offset(of: \._guardedFrom)),
+    .plain(14, .bool, MemoryLayout<Self>.offset(of: \.hasForeignEvents)),
   ])
 }
 
@@ -83,12 +87,16 @@ struct Varve_Declarations_V1_ProjectionDropped: Protobuf.Message {
   /// True if every node deletes its tables.
   var deletesTables: Bool = false
 
+  /// The end of its guarded topic, if all events of that topic have passed the guard.
+  var guardedEnd: Int64 = 0
+
   init() {}
 
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.ProjectionDropped", [
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
     .plain(2, .string, MemoryLayout<Self>.offset(of: \.actor)),
     .plain(3, .bool, MemoryLayout<Self>.offset(of: \.deletesTables)),
+    .plain(4, .int64, MemoryLayout<Self>.offset(of: \.guardedEnd)),
   ])
 }
 
@@ -151,6 +159,9 @@ struct Varve_Declarations_V1_ErasureRequested: Protobuf.Message {
   /// The IDs of the change topics of the earlier steps. All dead letters from these topics are erased.
   var changeTopicIds: [String] = []
 
+  /// The IDs of the receipts of recent requests that lose events, so that no retry brings those events back.
+  var receiptIds: [String] = []
+
   private var _keyDigest: ByteBuffer?
 
   init() {}
@@ -163,6 +174,7 @@ struct Varve_Declarations_V1_ErasureRequested: Protobuf.Message {
     .repeated(5, Varve_Declarations_V1_ErasedTopic.self, MemoryLayout<Self>.offset(of: \.topics)),
     .repeated(6, .string, MemoryLayout<Self>.offset(of: \.projections)),
     .repeated(7, .string, MemoryLayout<Self>.offset(of: \.changeTopicIds)),
+    .repeated(8, .string, MemoryLayout<Self>.offset(of: \.receiptIds)),
   ])
 }
 

@@ -237,7 +237,7 @@ extension SQLValue {
 }
 
 extension [SQLValue] {
-  var memoryBytes: Int {
+  package var memoryBytes: Int {
     var bytes = 32 + count * MemoryLayout<SQLValue>.stride
     for value in self { bytes += value.contentBytes }
     return bytes

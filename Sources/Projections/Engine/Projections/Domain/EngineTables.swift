@@ -22,7 +22,7 @@ package enum EngineTables {
   package static let schema = Schema("varve", EngineMigrations.migrations)
 
   /// The retention of command replies for retries, in event time.
-  static let replyRetentionMilliseconds: Int64 = 24 * 60 * 60 * 1000
+  package static let replyRetentionMilliseconds: Int64 = 24 * 60 * 60 * 1000
   /// Expired replies are deleted at offsets divisible by this, so that a replay deletes them at the same
   /// events.
   static let pruningInterval: Int64 = 1024
