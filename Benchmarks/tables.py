@@ -16,9 +16,9 @@ import sys
 import tempfile
 import time
 
-import tables_guard
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+import tables_guard
 from System.harness import PATIENCE, Node, Process, free_port, get, run
 from System.harness.postgres import Postgres
 

@@ -217,7 +217,7 @@ def test_a_stream_begins_again_when_the_type_of_its_filter_changes(node):
     whole.connect(), filtered.connect()
     bank.declare(text, 2)
     assert "delete 1" in whole.until("put 1.0")
-    filtered.until("failure"), filtered.connect()
+    filtered.until("unavailable"), filtered.connect()
     assert whole.rows == filtered.rows == {1: {"id": 1}}
 
 
