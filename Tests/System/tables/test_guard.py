@@ -18,6 +18,7 @@ from .http_client import Follower, ports
 TOKENS = principals(
     admin={"right": "manage"},
     reader={},
+    writer={"right": "append", "topics": ["private"]},
     stranger={"right": "manage", "topics": ["other"], "projections": {"*": "sql"}},
     anna={"projections": {"*": "append"}},
     ben={"projections": {"*": "append"}},
@@ -100,6 +101,13 @@ def test_concurrent_requests_are_decided_one_after_another(node):
     assert bank.balances() == {"a": 0, "b": 50}
 
 
+def test_a_request_takes_one_sync_and_a_refusal_or_a_retry_none(node):
+    bank = Bank(node, "counted")
+    events = [event(str(number), "Opened", 1) for number in range(10)]
+    bank.append(*events, key="k"), bank.append(*events, key="k"), bank.append(*events, status=422)
+    assert node.metrics()['varve_log_sync_seconds_count{topic="counted"}'] == 1
+
+
 def test_a_retry_appends_nothing_after_a_restart_or_a_rebuild(node):
     node.run("log", "topic", "create", "loose", "--partitions=3")
     banks, events = [Bank(node, "strict"), Bank(node, "loose", UNGUARDED)], [event("a", "Opened", 1), event("a", "Received", 1)]
@@ -123,6 +131,8 @@ def test_rules_see_a_caller_that_cannot_be_forged(node):
     bank, public = Bank(node, "private"), Bank(node, "public")
     bank.append(event("a", "Opened", 5), user="anna")
     assert bank.append(event("a", "Sent", 1), user="ben", status=422)["constraint"] == "own_account"
+    bank.append(event("a", "Received", 1), user="writer")
+    bank.append(event("a", "Sent", 1), user="writer", status=401)
     for user, status in [(None, 401), ("reader", 403), ("stranger", 403)]:
         bank.append(event("a", "Received", 1), user=user, status=status)
         public.append(event("a", "Received", 1), user=user)
@@ -144,11 +154,12 @@ def test_no_other_writer_gets_past_the_guard(node):
     node.run("projections", "drop", "closed")
     bank.declare()
     bank.declare(UNGUARDED)
-    node.run("log", "append", "closed", '{"type": "Sent"}')
+    node.run("log", "append", "closed", "--key=x", "--header=varve_caller=anna", '{"type": "Sent"}')
     assert "claim to be any :_caller" in bank.declare(code=65).stderr
     # @errors passes over that event, which is older than the guard.
     bank.declare(UNGUARDED.replace("field type", "field type guarded"))
     bank.declare(code=65)
+    assert bank.get("events/x")["events"][0]["caller"] is None
     assert bank.append(event("a", "Received", 1))["versions"] == [2]
     node.run("projections", "drop", "closed")
     node.run("log", "append", "closed", "{}")

@@ -23,8 +23,8 @@ struct EventRoutes: Sendable {
     async throws
   {
     let tables = try service.projection(name, for: client)
-    func allows(_ topic: TopicName, inheriting: Bool = true) -> Bool {
-      client.rights?.allows(.append, onProjection: name, from: [topic], inheriting: inheriting) ?? true
+    func allows(_ topic: TopicName) -> Bool {
+      client.rights?.allows(.append, onProjection: name, from: [topic]) ?? true
     }
     let topics = tables.topics
     guard topics.contains(where: { allows($0) }) else { throw client.denial(of: .append, on: name) }
@@ -54,8 +54,8 @@ struct EventRoutes: Sendable {
     // The token may have been revoked while the body was arriving.
     guard allows(topic) else { throw client.denial(of: .append, on: name) }
     var request = AppendRequest(events, to: topic.text, of: name)
-    // The manager of any topic can add a principal of any name, which inherits the rights of anonymous clients.
-    (request.caller, request.idempotencyKey) = (allows(topic, inheriting: false) ? client.name : nil, key)
+    request.caller = client.rights?.caller(of: name)
+    request.idempotencyKey = key.map { "\(client.name ?? "")\n\($0)" }
 
     switch await submit(request) {
     case .refused(let refusal): throw TablesError(refusal)
@@ -105,7 +105,8 @@ struct EventRoutes: Sendable {
       reader, schema, version throws(DatabaseError) -> Index? in
       guard let input = schema.inputs.first(where: \.isGuarded) else { return nil }
       return Index(
-        input: input, tables: version, version: try await history.version(in: reader),
+        input: input, callersFrom: schema.callersFrom, tables: version,
+        version: try await history.version(in: reader),
         events: try await history.events(after: start, limit: limit, in: reader))
     }
     guard let found else {
@@ -125,7 +126,7 @@ struct EventRoutes: Sendable {
       // Retention, compaction or an erasure may have removed the event.
       guard let stored = batch.first(where: { $0.offset == offset }) else { continue }
       bytes += stored.record.contentBytes
-      events.append(json(of: stored, version: version, found.input))
+      events.append(json(of: stored, version: version, found))
     }
     let page: JSONValue = [
       "version": .integer(found.version), "events": .array(events),
@@ -138,6 +139,7 @@ struct EventRoutes: Sendable {
 
   private struct Index: Sendable {
     let input: EventInput
+    let callersFrom: Int64
     let tables: TablesVersion
     let version: Int64
     let events: [(version: Int64, offset: Int64)]
@@ -169,7 +171,7 @@ struct EventRoutes: Sendable {
     return found
   }
 
-  private func json(of stored: StoredRecord, version: Int64, _ input: EventInput) -> JSONValue {
+  private func json(of stored: StoredRecord, version: Int64, _ index: Index) -> JSONValue {
     func text(_ bytes: ByteBuffer) -> JSONValue {
       .string(bytes.withReadableBytes { String(decoding: $0, as: UTF8.self) })
     }
@@ -183,7 +185,8 @@ struct EventRoutes: Sendable {
       "version": .integer(version), "offset": .integer(stored.offset),
       "time": .string(
         Timestamp(nanoseconds: Int64(clamping: Int128(stored.timestamp) * 1_000_000)).description),
-      "caller": header(EventInput.callerHeader), "type": header(input.typeHeader), "value": value,
+      "caller": stored.offset < index.callersFrom ? .null : header(EventInput.callerHeader),
+      "type": header(index.input.typeHeader), "value": value,
     ]
   }
 }

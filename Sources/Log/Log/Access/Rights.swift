@@ -195,6 +195,16 @@ extension LogAccess {
       return !isRevoked && (entry.map { allows($0.principal) } == true || inheriting && allows(anonymous))
     }
 
+    /// The name that the rules of a projection may trust. The manager of a single topic can add a principal of any name, with rights on
+    /// that topic and with those of anonymous clients, so such rights do not count.
+    public func caller(of projection: String) -> String? {
+      guard let principal else { return nil }
+      let isVouched =
+        principal.projections.allow(.append, on: projection)
+        || principal.permission >= .append && principal.hasAllTopics
+      return isVouched ? principal.name : nil
+    }
+
     /// Makes the client the owner of a group, a transactional ID or a position that it begins to use, unless that has one.
     public func claim(_ resource: LogResource) async {
       guard let account, access.owners.areKnown, owner(of: resource) ?? account == account else { return }

@@ -56,7 +56,7 @@ public struct Declaration: Sendable {
   public internal(set) var tables: [Definition] = []
   public internal(set) var indexes: [Definition] = []
   /// The tables, followed by the views in the order in which they can be created.
-  public internal(set) var schema = PublishedSchema([])
+  public package(set) var schema = PublishedSchema([])
   /// In the order in which they run.
   public internal(set) var handlers: [Handler] = []
   public internal(set) var ignoredTypes: Set<String> = []

@@ -4,6 +4,7 @@ import EventFields
 public import Log
 public import Projections
 import Protobuf
+import Publishing
 
 typealias ProjectionDeclared = Varve_Declarations_V1_ProjectionDeclared
 typealias ProjectionDropped = Varve_Declarations_V1_ProjectionDropped
@@ -74,7 +75,8 @@ public struct Revision: Equatable, Sendable {
   }
 
   public func parse() throws -> Declaration {
-    let declaration = try Declaration(name: name.text, text: text, schemas: try schemas())
+    var declaration = try Declaration(name: name.text, text: text, schemas: try schemas())
+    if event.hasForeignEvents { declaration.schema.callersFrom = event.guardedFrom }
     guard Set(declaration.topics) == Set(topics) else {
       throw DeclaredProjectionError("the stored declaration of \(name) does not match its list of topics")
     }

@@ -329,6 +329,7 @@ public struct DeclarationPlan: Sendable {
       declaration.name.text, declaration.text, descriptorSets
     )
     (event.actor, event.timeMs) = (actor, context.time.wall.milliseconds)
+    event.receiptSalt = previous?.latest.event.receiptSalt ?? UUID.random().description
     event.stopsAtUnknownTypes = context.settings.stopsAtUnknownTypes
     event.deadLetters = declaration.errorPolicy.deadLetters?.text ?? ""
     event.reservedPrefixes = context.settings.reserved.topicPrefixes

@@ -29,12 +29,7 @@ public final class DeclarationRegistry: TableRegistry {
   ) {
     context = DeclaredContext(
       settings, log: log, engine: engine, loop: loop, logger: logger, metrics: DeclaredMetrics(registry))
-    context.recordActivations.withLock {
-      $0 = { [weak self] in
-        guard let self else { return }
-        loop.spawn { await self.refreshReportingFailure() }
-      }
-    }
+    context.owner.withLock { $0.registry = self }
     engine.declared.withLock {
       $0 = DeclaredStatuses { [weak self] in self?.projections.flatMap(\.partitionStatuses) ?? [] }
     }
@@ -109,7 +104,7 @@ public final class DeclarationRegistry: TableRegistry {
     for projection in projections { await projection.close() }
   }
 
-  private func refreshReportingFailure() async {
+  func refreshReportingFailure() async {
     do {
       try await refresh()
       try await recordActivations()

@@ -26,6 +26,8 @@ public struct DeclaredSettings: Sendable {
 
 /// The parts that the declared projections of a node share.
 final class DeclaredContext: Sendable {
+  struct Owner { weak var registry: DeclarationRegistry? }
+
   let settings: DeclaredSettings
   let log: EventLog
   let engine: ProjectionEngine
@@ -36,8 +38,7 @@ final class DeclaredContext: Sendable {
   /// Builds take turns, a transaction at a time, so that together they use one core for writing.
   let buildTurns = AsyncSemaphore(permits: 1)
   let history = LockedValue(DeclarationHistory())
-  /// Has the registry record activations now, instead of within a second.
-  let recordActivations = LockedValue<(@Sendable () -> Void)?>(nil)
+  let owner = LockedValue(Owner())
   let copies = TemporaryCopies()
 
   init(

@@ -61,6 +61,7 @@ public struct AppendRequest: Codable, Sendable {
   public let topic: String
   public let events: [Event]
   public var caller: String?
+  /// It begins with the name of the client, so the keys of two clients never meet.
   public var idempotencyKey: String?
 
   public init(_ events: [Event], to topic: String, of projection: String) {

@@ -133,6 +133,8 @@ public struct PublishedSchema: Sendable {
   /// The topics of a declared projection, to which clients may append, and the events that its handlers take.
   public var inputs: [EventInput] = []
   public var selectors: [EventSelector] = []
+  /// The offset of a guarded topic from which the callers in its events cannot be forged.
+  public var callersFrom: Int64 = 0
 
   public init(_ relations: [Relation], queries: [Query] = [], changes: [String: [String]] = [:]) {
     (self.relations, self.queries, self.changes) = (relations, queries, changes)

@@ -134,6 +134,7 @@ enum EventComments {
     varve.declarations.v1.ProjectionDeclared.dead_letters The topic for rejected events, if the file names one.
     varve.declarations.v1.ProjectionDeclared.guarded_from Set if the projection guards its topic. The guard has accepted the events from this offset on, so none of them may be rejected.
     varve.declarations.v1.ProjectionDeclared.has_foreign_events True if the guarded topic has events that no guard has accepted, whose callers may be forged.
+    varve.declarations.v1.ProjectionDeclared.receipt_salt Random, and the same in all revisions. It keeps the writers of a topic from computing the receipts of others' future requests.
     varve.declarations.v1.ProjectionDropped A projection was ended. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped.deletes_tables True if every node deletes its tables.
     varve.declarations.v1.ProjectionDropped.guarded_end The end of its guarded topic, if all events of that topic have passed the guard.

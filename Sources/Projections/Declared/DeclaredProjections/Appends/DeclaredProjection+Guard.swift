@@ -22,7 +22,10 @@ extension DeclaredProjection {
     update { $0.newestReady = max($0.newestReady, revision.number) }
     repeat {
       try Task.checkCancellation()
-      context.recordActivations.withLock { $0 }?()
+      // The registry may be waiting for this task with its lock held, as in a drop.
+      if let registry = context.owner.withLock({ $0.registry }) {
+        context.loop.spawn { await registry.refreshReportingFailure() }
+      }
     } while await !wait(atMost: .seconds(1), until: { $0.entry.activated >= revision.number })
   }
 
@@ -68,13 +71,14 @@ extension DeclarationRegistry {
         throw AppendRequest.Refusal(.invalid, "only the node appends to the topic \(name)")
       }
       guard let projection = ProjectionName(request.projection).flatMap({ self[$0] }) else { return nil }
-      let failure = projection.state.withLock { $0.live.failure }
+      let (failure, salt) = projection.state.withLock { ($0.live.failure, $0.entry.latest.event.receiptSalt) }
       if failure is ProjectionFailure || failure is DeclaredProjectionError {
         throw AppendRequest.Refusal(.stopped, "the projection \(projection.name) has stopped")
       }
       let topic = try context.log.topic(name)
       let (partition, share, receipt) = (
-        try request.partition(in: topic), try request.share(of: topic.settings), Receipt(of: request)
+        try request.partition(in: topic), try request.share(of: topic.settings),
+        Receipt(of: request, salt: salt)
       )
       return try await suspend {
         projection.appends.add(

@@ -126,7 +126,7 @@ final class Guard {
         return cause.hasPrefix("_header.\(EventInput.callerHeader) ")
           ? refuse(
             index, in: draft, .unauthenticated,
-            "the event depends on its caller, so it needs a token with the right append")
+            "the event depends on its caller, so it needs a token with the grant \(declaration.name)=append")
           : refuse(index, in: draft, .rejected, cause)
       }
       if events.events[index].isUnknown {

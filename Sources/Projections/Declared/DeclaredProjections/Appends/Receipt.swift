@@ -11,18 +11,18 @@ package struct Receipt: Equatable, Sendable {
   static let header = "varve_request"
   private static let digestLength = 32
 
-  /// A digest of the projection, the caller and the idempotency key.
+  /// A digest of the projection's salt and the idempotency key.
   let id: String
   /// A digest of the events.
   let content: String
   var versions: [Int64] = []
 
   /// Nil for a request without an idempotency key.
-  init?(of request: AppendRequest) {
+  init?(of request: AppendRequest, salt: String) {
     guard let key = request.idempotencyKey else { return nil }
-    id = Self.digest([ByteBuffer(request.projection), request.caller.map { ByteBuffer($0) }, ByteBuffer(key)])
-    // The idempotency key keeps the digest from confirming a guess at an erased event.
-    var parts: [ByteBuffer?] = [ByteBuffer(key), ByteBuffer(request.topic)]
+    id = Self.digest([ByteBuffer(salt), ByteBuffer(key)])
+    // The salt keeps the digest from confirming a guess at an erased event.
+    var parts: [ByteBuffer?] = [ByteBuffer(salt), ByteBuffer(key), ByteBuffer(request.topic)]
     for event in request.events { parts += [event.key, event.type.map { ByteBuffer($0) }, event.value] }
     content = Self.digest(parts)
   }

@@ -74,7 +74,7 @@ public final class ErasureWorker: Sendable {
         let paths = try await context.blocking { [context] in try context.log.copiesSetAside(of: topic) }
         progress.obstacles += paths.map {
           "\($0) may have records that a repair or a recovery has set aside; delete that directory"
-        }
+        }.filter { !progress.obstacles.contains($0) }
       }
       return progress
     } catch {

@@ -54,6 +54,9 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   /// True if the guarded topic has events that no guard has accepted, whose callers may be forged.
   var hasForeignEvents: Bool = false
 
+  /// Random, and the same in all revisions. It keeps the writers of a topic from computing the receipts of others' future requests.
+  var receiptSalt: String = ""
+
   private var _guardedFrom: Int64?
 
   init() {}
@@ -73,6 +76,7 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .plain(12, .string, MemoryLayout<Self>.offset(of: \.deadLetters)),
     .optional(13, .int64, MemoryLayout<Self>.offset(of: \._guardedFrom)),
     .plain(14, .bool, MemoryLayout<Self>.offset(of: \.hasForeignEvents)),
+    .plain(15, .string, MemoryLayout<Self>.offset(of: \.receiptSalt)),
   ])
 }
 
