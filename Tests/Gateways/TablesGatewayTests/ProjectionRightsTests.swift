@@ -23,7 +23,7 @@ struct ProjectionRightsTests {
     let topics = [try TopicName("orders"), try TopicName("payments")]
     let cases: [(LogAccess.Rights, [ProjectionRight])] = [
       (try rights(.read), [.queries, .tables]),
-      (try rights(.manage), [.queries, .tables, .sql]),
+      (try rights(.manage), [.queries, .tables, .sql, .append]),
       (try rights(.manage, topics: ["orders"]), []),
       (try rights(.none, ["shop": .queries]), [.queries]),
       (try rights(.none, ["*": .tables]), [.queries, .tables]),
