@@ -78,8 +78,7 @@ def test_readers_see_only_whole_transactions(node):
     check_transfers(Ledger(node, "transfers", 2), [node])
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("directives", [[], ["order free"]])
+@pytest.mark.parametrize("directives", [[], pytest.param(["order free"], marks=pytest.mark.long)])
 def test_followers_show_only_whole_transactions_and_do_not_wait_for_open_ones(folder, directives):
     with Cluster(folder, settings=lambda node: OPEN | ports(node.host)) as cluster:
         cluster.start()
