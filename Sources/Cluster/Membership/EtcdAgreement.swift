@@ -31,12 +31,21 @@ struct EtcdDiagnosis {
   }
 
   private static let strikesMaximum = 15
+  private static let restingTurns = 4
   private var strikes = 0
+  private var turnsToSkip = 0
 
   var isDamaged: Bool { strikes >= Self.strikesMaximum }
 
+  /// Call this at each turn. A check costs two requests to every member, so a member that has agreed is left alone for some turns.
+  mutating func isCheckDue() -> Bool {
+    defer { turnsToSkip = max(0, turnsToSkip - 1) }
+    return turnsToSkip == 0
+  }
+
   /// A single finding proves nothing: the value may have changed between two requests, and a process may be killed or stall.
   mutating func note(_ finding: Finding) {
+    turnsToSkip = finding == .agrees ? Self.restingTurns : 0
     switch finding {
     case .agrees: strikes = 0
     case .differs, .hasEnded: strikes += Self.strikesMaximum / 3
@@ -52,6 +61,7 @@ struct EtcdDiagnosis {
 /// committed entries, and the two would overwrite those entries on the third.
 struct EtcdLogMark: Equatable, Sendable {
   private static let blockBytes = 16 << 10
+  private static let unusedBlock = ByteBuffer([UInt8](repeating: 0, count: blockBytes))
 
   let member: EtcdMember.ID
   private var file = ""
@@ -82,7 +92,8 @@ struct EtcdLogMark: Equatable, Sendable {
     while bytes < limit {
       var block = ByteBuffer()
       try opened.read(into: &block, count: min(Self.blockBytes, limit - bytes), at: bytes)
-      guard let last = block.withReadableBytes({ $0.lastIndex { $0 != 0 } }) else { break }
+      guard block != Self.unusedBlock, let last = block.withReadableBytes({ $0.lastIndex { $0 != 0 } })
+      else { break }
       let used = block.split(last + 1)
       checksum.update(used.readable)
       bytes += used.count

@@ -197,6 +197,7 @@ package final class EtcdKeeper: Sendable {
   /// their members cannot destroy the majority.
   package func checkMember() async throws {
     guard let running = server.withLock({ $0 }), !trust.withLock({ $0.isChanging }) else { return }
+    guard checked.withLock({ $0.diagnosis.isCheckDue() }) else { return }
     let own = try? await store.view(of: settings.endpoint, timeout: Self.timeout)
     // Without a quorum nothing can be concluded, and the replicator reports that.
     guard let agreed = try? await store.agreedView(timeout: Self.timeout), server.withLock({ $0 === running })

@@ -120,7 +120,8 @@ public struct EtcdProgram: Hashable, Sendable {
 
     // etcd takes settings from ETCD_* and sends its peers' traffic to HTTPS_PROXY, so it does not get the node's environment.
     // Without a traceback, the reason for a panic is the last line of its output.
-    let environment = ["PATH=\(searchPath)", "GOTRACEBACK=none"] + architectureVariables
+    // One core is plenty for our few keys, and with more, Go wakes a second thread for each heartbeat.
+    let environment = ["PATH=\(searchPath)", "GOTRACEBACK=none", "GOMAXPROCS=1"] + architectureVariables
     let arguments = command.map { strdup($0) }
     let variables = environment.map { strdup($0) }
     defer { for text in arguments + variables { free(text) } }

@@ -94,6 +94,8 @@ private func at(_ seconds: Int) -> MonotonicInstant { start.advanced(by: .second
       var diagnosis = EtcdDiagnosis()
       for finding in findings { diagnosis.note(finding) }
       #expect(diagnosis.isDamaged == isDamaged, "\(findings)")
+      let skippedTurns = (0..<10).first { _ in diagnosis.isCheckDue() }
+      #expect(skippedTurns == (findings.last == .agrees ? 4 : 0))
     }
   }
 }
