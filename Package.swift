@@ -279,7 +279,9 @@ let programs: [Target] = [
     name: "varve", dependencies: ["Commands", "WebConsole"], path: "Sources/Program/varve",
     swiftSettings: settings("varve", .off),
     linkerSettings: [
-      .unsafeFlags(["-static-stdlib"] + (isQuick ? ["-use-ld=lld"] : []), .when(configuration: .release))
+      .unsafeFlags(["-static-stdlib"] + (isQuick ? ["-use-ld=lld"] : []), .when(configuration: .release)),
+      // Nothing looks up the program's 100,000 symbols, but each start would read them all.
+      .unsafeFlags(["-Xlinker", "--no-export-dynamic"], .when(configuration: .release)),
     ]),
   .executableTarget(
     name: "protoc-gen-varve", dependencies: ["Protobuf"], path: "Sources/Program/protoc-gen-varve",
