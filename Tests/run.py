@@ -30,6 +30,9 @@ EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
 CORES = os.sched_getaffinity(0)
 # Further jobs would run out of ports.
 JOBS_MAXIMUM = min(4 * len(CORES), 24)
+# The compiler takes all the time that tests leave, so further jobs would only slow each other down. A slower test costs more CPU,
+# since its nodes and clients poll for longer.
+JOBS_WHILE_COMPILING = min(2 * len(CORES) + 1, JOBS_MAXIMUM)
 # What a job uses on average, as the table of a run shows.
 CORES_OF_A_JOB = 0.35
 # SwiftPM's threads raise their priority again if they may, as those of root do.
@@ -37,8 +40,9 @@ LOW_PRIORITY = ["nice", *(["setpriv", "--bounding-set=-sys_nice", "--inh-caps=-s
 REPORT_LINES_MAXIMUM = 200
 MINUTE = 60
 
-# These folders have the longest jobs, which start first so that none of them is left to run alone at the end.
-LONGEST = {"cluster", "package", "ops", "node", "files", "faults", "kafka", "Services"}
+# These folders start first, in this order. They have the longest jobs, none of which should be left to run alone at the end,
+# and the clusters, which are cheapest while few jobs run.
+LONGEST = ["package", "cluster", "ops", "recovery", "kafka", "node", "files", "faults", "Services"]
 # The Swift targets that use the program as their broker. SwiftPM cannot know, since a test target links what it depends on.
 WITH_PROGRAM = {"KafkaBridgeTests"}
 # Chromium fails its pending requests when the machine gains or loses an address, so the console is never tested beside these.
@@ -180,7 +184,7 @@ class Selection:
         self.parts = set(options.parts)
         self.length = "long" if options.long else "all" if options.all or self.parts else "basic"
         targets, files = (
-            sorted(paths, key=lambda path: (path.parent.name not in LONGEST, path))
+            sorted(paths, key=lambda path: ([*LONGEST, path.parent.name].index(path.parent.name), path))
             for paths in (Path("Tests").glob("*/*Tests"), SYSTEM.glob("*/test_*.py"))
         )
         known = {part for path in targets + [file.parent for file in files] for part in path.parts[1:]}
@@ -222,6 +226,8 @@ def plan(selection, options):
     env |= {"PYTHONDONTWRITEBYTECODE": "", "PATH": f"{ROOT}/.venv/bin:{os.environ['PATH']}"}
     # Java compiles less with these options, which pays in a run of a few seconds.
     env["JAVA_TOOL_OPTIONS"] = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+    # Peers in Go would wake a second thread for each request, and collect their small heaps all the time.
+    env |= {"GOMAXPROCS": 1, "GOGC": 300}
     # Swift Testing would record a backtrace for each error that is thrown, even if the code under test catches the error.
     env["SWT_SWIFT_ERROR_BACKTRACING_ENABLED"] = 0
     if not options.long and (memory := memory_folder()):
@@ -308,12 +314,13 @@ class IdleCores:
 def may_start(job, running, idle):
     is_ready = not job.after or job.after.outcome
     has_room = len(running) < len(CORES) or idle.count >= CORES_OF_A_JOB
-    return is_ready and has_room and len(running) < JOBS_MAXIMUM and not any(map(job.disturbs, running))
+    limit = JOBS_WHILE_COMPILING if any(isinstance(other, Build) for other in running) else JOBS_MAXIMUM
+    return is_ready and has_room and len(running) < limit and not any(map(job.disturbs, running))
 
 
 def run(jobs):
     waiting, running, idle = list(jobs), [], IdleCores()
-    last_line = time.monotonic()
+    began = last_line = time.monotonic()
     while waiting or running:
         idle.update()
         for job in list(waiting):
@@ -328,7 +335,7 @@ def run(jobs):
             waiting.remove(job)
         for job in [job for job in running if job.has_ended()]:
             running.remove(job)
-            print(f"{job.name}: {job.outcome} ({duration(job.seconds)})", flush=True)
+            print(f"{duration(time.monotonic() - began)} {job.name}: {job.outcome} ({duration(job.seconds)})", flush=True)
             if job.outcome != "passed":
                 print(*job.report()[-REPORT_LINES_MAXIMUM:], f"The whole log: {job.log}\n", sep="\n", flush=True)
             last_line = time.monotonic()

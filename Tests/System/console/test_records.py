@@ -14,6 +14,7 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartiti
 from confluent_kafka.admin import AdminClient, NewTopic
 from playwright.sync_api import expect
 
+from ..cluster.history import LogClient
 from ..harness import PATIENCE, Node, free_port, wait
 from ..harness.cluster import Cluster
 from .client import Client, visit
@@ -270,13 +271,20 @@ def test_large_records_are_previewed_and_downloaded_whole(node):
     assert console.get("/topics/large/0/0/value").body == value
 
 
-def test_a_long_search_is_stopped_continued_and_abandoned(node, folder, page):
+def test_a_long_search_is_stopped_continued_and_abandoned(node, page):
     create(node, "haystack")
     append(node, "haystack", ['{"n": 1}'])
-    (folder / "hay").write_text('{"n": 0}\n' * 10_000_000)
     node.stop()
-    with open(folder / "hay") as hay:
-        node.run("log", "append", "haystack", "--batch=10000", stdin=hay, seconds=5 * PATIENCE)
+    address = f"127.0.0.1:{free_port()}"
+    node.settings |= {"grpc.listen": address, "access.anonymous": "manage"}
+    node.start()
+    log = LogClient(address)
+    hay = log.check(["Append"], {"topic": "haystack", "records": [{"value": b'{"n": 0}'}] * 10_000})
+    for _ in range(250):
+        log.channel.unary_unary("/varve.log.v1.Log/Append")(hay, timeout=PATIENCE)
+    log.close()
+    # The new process has read none of these bytes.
+    node.stop()
     node.start()
     visit(page, node, "/topics/haystack?q=n>0")
     expect(page.get_by_label("Progress of the search")).to_be_visible()

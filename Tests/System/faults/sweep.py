@@ -37,6 +37,8 @@ class Gateway:
 
     # The calls that do not succeed even with their valid request.
     REFUSED = ()
+    # True if a refused request leaves alone what `request` has created, so that a short sweep need not create it again.
+    SURVIVES_REFUSALS = False
 
     def calls(self):
         """The names of all calls. A call that has several forms is named by a tuple, which begins with its name."""
@@ -125,6 +127,7 @@ def sweep(server, connect, pairs=0, seed=0):
         refusal = gateway.send(call, valid, PATIENCE)
         if refusal and name not in gateway.REFUSED and call not in gateway.REFUSED:
             problems.append(f"{call}: the valid request got {refusal}")
+        unused = None
         for replacements in variations(valid, pairs, choices):
             # In a short sweep, the forms of a call do not repeat the changes that they have in common.
             if not pairs and describe(name, replacements) in seen:
@@ -132,9 +135,11 @@ def sweep(server, connect, pairs=0, seed=0):
             seen.add(describe(name, replacements))
             try:
                 gateway.check(call, changed(valid, replacements))
-                request = changed(gateway.request(call), replacements)
+                prepared, unused = unused or gateway.request(call), None
                 recent = [*recent[-1:], describe(call, replacements)]
-                gateway.send(call, request, WAITING_SECONDS)
+                refusal = gateway.send(call, changed(prepared, replacements), WAITING_SECONDS)
+                if refusal and gateway.SURVIVES_REFUSALS and not pairs:
+                    unused = prepared
             except (DoesNotFit, TimeoutError):
                 continue
             except Exception as error:

@@ -133,6 +133,7 @@ class Files(Service):
     """As a user who is not root, or as an administrator."""
 
     OMITTED = ("CloseSession",)
+    SURVIVES_REFUSALS = True
     ADMINISTRATION = ("ListFiles", "ReadStripe", "WriteStripe", "SetStoragePolicy", "GetClusterStatus", "GetNodeHealth")
 
     def __init__(self, node, user, uid):
@@ -220,6 +221,7 @@ class Files(Service):
 class Volumes(Service):
     # SeaweedFS reports most refusals as UNKNOWN.
     FAULTS = ()
+    SURVIVES_REFUSALS = True
     OMITTED = ("VolumeServerLeave", "SetState")
     # There is no remote storage and no other server.
     REFUSED = ("FetchAndWriteNeedle", "VolumeTierMoveDatToRemote", "VolumeTierMoveDatFromRemote", "VolumeCopy", "Ping")

@@ -74,6 +74,7 @@ class HTTP(Gateway):
 
 
 class WebDAV(HTTP):
+    SURVIVES_REFUSALS = True
     TUS = {"Tus-Resumable": "1.0.0", "Content-Type": "application/offset+octet-stream"}
     LOCK = '<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>'
     PROPERTY = '<propertyupdate xmlns="DAV:"><set><prop><a xmlns="urn:a">&#65;</a></prop></set></propertyupdate>'

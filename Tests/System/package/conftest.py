@@ -1,7 +1,7 @@
 import pytest
 
 from ..conftest import temporary_folder
-from .tools import debian_root, make_packages
+from .tools import debian_root, make_packages, with_libraries
 
 
 @pytest.fixture(scope="session")
@@ -16,5 +16,10 @@ def package(dist):
 
 
 @pytest.fixture(scope="session")
-def debian(package):
+def bare_debian(package):
     return debian_root(package)
+
+
+@pytest.fixture(scope="session")
+def debian(bare_debian, package):
+    return with_libraries(bare_debian, package)

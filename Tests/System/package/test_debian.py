@@ -35,7 +35,7 @@ def next_package(package, module_folder):
 @pytest.fixture
 def boot(debian, folder):
     with contextlib.ExitStack() as machines:
-        yield lambda name, host=None: machines.enter_context(contextlib.closing(Machine(debian, folder / name, host)))
+        yield lambda name, host=None, root=debian: machines.enter_context(contextlib.closing(Machine(root, folder / name, host)))
 
 
 @pytest.fixture
@@ -159,8 +159,8 @@ def test_rotation_under_load_keeps_each_line_once(machine, folder):
     assert sorted(re.findall(r"line-\d+-\d+", logged)) == sorted(sent)
 
 
-def test_tarball(boot, dist):
-    machine = boot("tarball")
+def test_tarball(boot, dist, bare_debian):
+    machine = boot("tarball", root=bare_debian)
     shutil.copy(next(dist.glob("*.tar.gz")), machine.home)
     machine.run(guide("install.md", "The tarball")[0])
     machine.run("varve health --ready")
@@ -236,7 +236,7 @@ def upgrade_under_load(nodes, balancer, package, folder):
         n=$((n + 1)); echo $n > file
         {CURL} -H Expect: -T file {FILES}/$n
         {CURL} {FILES}/$n | cmp - file
-        sleep 0.1
+        sleep 0.3
     done; echo $n"""
     load = Process(balancer.command(requests), folder / "load.log")
     for node in reversed(nodes):

@@ -16,7 +16,7 @@ def make_packages(folder, is_full, **environment):
     program = VARVE if is_full else folder / "varve"
     if not is_full:
         run(["objcopy", "--strip-debug", VARVE, program])
-        environment["DPKG_DEB_COMPRESSOR_TYPE"] = "none"
+        environment |= {"DPKG_DEB_COMPRESSOR_TYPE": "none", "GZIP": "-1"}
     run([ROOT / "scripts/package", program, folder], env=environment, seconds=INSTALLATION_PATIENCE)
     return folder
 
@@ -30,7 +30,7 @@ def validate_for_kubernetes(*arguments, **options):
 
 
 def debian_root(package):
-    """A minimal Debian 12. All that the guides install is in its cache, since the machines cannot reach a mirror."""
+    """A minimal Debian 12. The machines cannot reach a mirror, so all that the guides install is in a local repository."""
 
     def install(folder):
         options = [
@@ -43,8 +43,30 @@ def debian_root(package):
         for name in ("resolv.conf", "hosts"):
             shutil.copy(f"/etc/{name}", folder / "root/etc")
         run(["chroot", folder / "root", "apt-get", "update"], **APT)
-        run(["chroot", folder / "root", "apt-get", "satisfy", "-y", "--download-only", needed], **APT)
+        run(["chroot", folder / "root", "apt-get", "satisfy", "-y", "--download-only", "--no-install-recommends", needed], **APT)
+        # With Debian's 60,000 packages in its lists, each call of apt would take seconds.
+        mirror = folder / "root/opt/mirror"
+        mirror.mkdir()
+        for file in (folder / "root/var/cache/apt/archives").glob("*.deb"):
+            file.rename(mirror / file.name.replace("%", ""))
+        (mirror / "Packages").write_text(run(["dpkg-scanpackages", "."], cwd=mirror, **APT).stdout)
+        (folder / "root/etc/apt/sources.list").write_text("deb [trusted=yes] file:/opt/mirror ./\n")
+        run(["chroot", folder / "root", "apt-get", "update"], **APT)
 
     by_guides = "etcd-server, haproxy, jq, logrotate, prometheus"
-    needed = run(["dpkg-deb", "--field", package, "Depends"]).stdout.strip() + f", {by_guides}"
-    return installed(f"debian-{zlib.crc32(needed.encode()):08x}", install) / "root"
+    needed = f"{dependencies(package)}, {by_guides}"
+    return installed(f"debian-12-{zlib.crc32(needed.encode()):08x}", install) / "root"
+
+
+def with_libraries(debian, package):
+    """The same system with the dependencies of the package installed, which saves each machine most of its installation."""
+
+    def install(folder):
+        run(["cp", "--archive", debian, folder], **APT)
+        run(["chroot", folder / "root", "apt-get", "satisfy", "-y", dependencies(package)], **APT)
+
+    return installed(f"{debian.parent.name}-with-libraries", install) / "root"
+
+
+def dependencies(package):
+    return run(["dpkg-deb", "--field", package, "Depends"]).stdout.strip()
