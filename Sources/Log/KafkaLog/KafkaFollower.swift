@@ -277,6 +277,10 @@ package final class KafkaFollower: @unchecked Sendable {
       if bounds.deletedBefore == partition.progress.end { update.segmentBase = bounds.deletedBefore }
       _ = try await partition.append(update)
     }
+    for (partition, bounds) in partitions
+    where !partition.remoteOffsets.isEmpty && bounds.first > partition.remoteOffsets.lowerBound {
+      try await partition.setRemoteStart(bounds.first)
+    }
     (goal, copiedEnd, currentAt) = (nil, end, time.wall)
     return true
   }
@@ -318,6 +322,7 @@ package final class KafkaFollower: @unchecked Sendable {
     guard let partition = log.partition(id, ofTopic: bounds.topicID) else { return nil }
     // Kafka has those of these records that were committed, so this node need not know which ones they are.
     try await partition.truncate(to: partition.progress.highWatermark)
+    try await partition.alignStart(with: bounds, cacheBytes: log.cacheBytes)
     let isOutdated = isOutdated(after: KafkaLog.tombstoneRetention(of: id.topic))
     while true {
       switch try PartitionImport.start(id, from: partition.progress, to: bounds, isOutdated: isOutdated) {

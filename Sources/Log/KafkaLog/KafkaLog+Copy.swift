@@ -59,8 +59,9 @@ extension KafkaLog {
     }
   }
 
-  private func advance(
-    _ machine: inout PartitionImport, _ bounds: PartitionBounds, with consumer: KafkaConsumer
+  func advance(
+    _ machine: inout PartitionImport, _ bounds: PartitionBounds, with consumer: KafkaConsumer,
+    records: Int = 4096
   ) async throws {
     if exchange(&machine.needsSeek, with: false) {
       let id = machine.partition
@@ -68,7 +69,7 @@ extension KafkaLog {
         KafkaPosition(topic: name(of: id.topic), partition: id.index, offset: machine.seekOffset(bounds))
       ])
     }
-    for event in try await consumer.poll(maximum: 4096, within: .milliseconds(100)) {
+    for event in try await consumer.poll(maximum: records, within: .milliseconds(100)) {
       switch event {
       case .record(let consumed): try machine.take(consumed.stored, bounds)
       case .end(let end): machine.noteEnd(end.offset)

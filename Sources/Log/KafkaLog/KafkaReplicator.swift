@@ -9,7 +9,7 @@ import Protobuf
 public import Runtime
 
 /// The replicator of nodes whose log is in a Kafka cluster. A record is committed when Kafka has committed it, and the leader is the
-/// node whose producer Kafka accepts. Every node keeps a copy of the log, which it can lose at any time.
+/// node whose producer Kafka accepts. Every node keeps a cache of the log, which it can lose at any time.
 ///
 /// `@unchecked Sendable`: its variables are used on its loop only. Other threads use `inbox` and `published`.
 public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
@@ -44,6 +44,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
 
   let logger: Logger
   let timing: ReplicationTiming
+  let records: KafkaRecords
   private let kafka: KafkaLog
   private let log: EventLog
   private let configuration: ReplicatorConfiguration
@@ -96,6 +97,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
       logger, restart, configuration.timing, configuration.leadership
     )
     id = PeerID(configuration.key.publicKey)
+    records = log.remote as? KafkaRecords ?? KafkaRecords(kafka.configuration)
     var loops = EventLoopGroup.Configuration(loops: 1)
     (loops.name, loops.poolThreads, loops.time) = ("replication", 2, configuration.time)
     group = try EventLoopGroup(loops)
@@ -134,6 +136,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
         loop.spawn { await self.pollLeader() }, loop.spawn { await self.requestBarriers() },
         loop.spawn { await self.confirmSettings(of: self.log, logger: self.logger) },
         loop.spawn { await self.checkKafka() }, loop.spawn { await self.keepHealing(self.log) },
+        loop.spawn { await self.keepCache() },
       ]
       return address
     }
@@ -297,6 +300,14 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
       let time = hasWon ? loop.time.wall : follower.currentAt
       lastCurrent.withLock { $0 = time }
       noteCopied()
+    }
+  }
+
+  private func keepCache() async {
+    await PeriodicJob("log-cache", every: .milliseconds(100), time: loop.time).run(logger: logger) {
+      guard let follower, follower.hasReadLeaderTopic, term?.failure == nil else { return }
+      records.bounds.withLock { $0 = follower.bounds }
+      try await follower.trimCache(of: log)
     }
   }
 

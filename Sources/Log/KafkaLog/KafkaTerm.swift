@@ -71,6 +71,11 @@ final class KafkaTerm: @unchecked Sendable {
         await self.repeating("configuring Kafka's topics", .seconds(300), self.configureTopics)
       }
       group.addTask { await self.repeating("listing Kafka's topics", .seconds(5), self.findLostTopics) }
+      group.addTask {
+        await self.repeating("applying retention in Kafka", self.log.maintenanceInterval) {
+          try await self.replicator.records.expire(in: self.log, self.writer.bounds)
+        }
+      }
       await watch()
     }
   }
@@ -323,9 +328,11 @@ final class KafkaTerm: @unchecked Sendable {
 
   /// Kafka cannot fence a deletion. So the bounds are committed first, after which it is right under any leader.
   private func deleteRecords(of partition: Partition, _ bounds: PartitionBounds) async throws {
-    let (id, first) = (partition.id, min(partition.progress.first, bounds.end))
+    let (id, first) = (partition.id, min(partition.extent().first.value, bounds.end))
     if first > bounds.first {
-      let offset = try await writer.kafka.kafkaOffset(of: first, in: id, bounds)
+      let offset =
+        first == bounds.end
+        ? bounds.kafkaEnd : try await replicator.records.search(id, bounds) { $0.offset < first }.kafka
       try await writer.change([id]) { _, current in
         guard current?.topicID == bounds.topicID else { return }
         current?.first = first
@@ -353,32 +360,5 @@ extension KafkaLog {
   fileprivate func deleteRecords(in partition: PartitionID, before offset: Int64) async throws {
     try await administrator.deleteRecords(
       before: KafkaPosition(topic: name(of: partition.topic), partition: partition.index, offset: offset))
-  }
-
-  /// Finds by bisection a Kafka offset before which all records are earlier than one of the log, and from which on none is.
-  fileprivate func kafkaOffset(of offset: Int64, in partition: PartitionID, _ bounds: PartitionBounds)
-    async throws -> Int64
-  {
-    if offset >= bounds.end { return bounds.kafkaEnd }
-    var low = max(bounds.kafkaFirst, try await extent(of: partition).first)
-    var high = bounds.kafkaEnd
-    let consumer = try consumer(prefetches: false)
-    return try await withCleanup {
-      while low < high {
-        let middle = low + (high - low) / 2
-        var found: (kafka: Int64, own: Int64)?
-        try await read(partition, middle..<high, with: consumer) { stored in
-          guard let stamp = RecordStamp(of: stored.record), stamp.topicID == bounds.topicID else {
-            return true
-          }
-          found = (stored.offset, stamp.offset)
-          return false
-        }
-        if let found, found.own < offset { low = found.kafka + 1 } else { high = middle }
-      }
-      return low
-    } cleanup: {
-      await consumer.close()
-    }
   }
 }

@@ -18,7 +18,7 @@ package struct EventLogConfiguration: ConfigurationSection {
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key(
       "engine", \.engine, .choice,
-      "Storage of the log: segment files in the data directory, or topics of a Kafka cluster, of which each node keeps a copy."
+      "Storage of the log: segment files in the data directory, or topics of a Kafka cluster, of which each node keeps a cache."
     )
     section.section("kafka", \.kafka, "The Kafka cluster for the engine kafka.")
     section.constraint("the engine kafka needs brokers", \.engine, \.kafka.cluster.brokers) {
@@ -51,6 +51,8 @@ package struct KafkaLogConfiguration: ConfigurationSection {
   package var topicPrefix = ""
   /// 0: the cluster's default.
   package var replicas = 0
+  /// In bytes; 0 keeps the whole log.
+  package var cache = 1 << 30
 
   package init() {}
 
@@ -61,6 +63,10 @@ package struct KafkaLogConfiguration: ConfigurationSection {
       "Precedes the names of the topics, so that several installations can use one cluster.")
     section.key(
       "replicas", \.replicas, .integer(0...100), "Replicas of new topics; 0: the cluster's default.")
+    section.key(
+      "cache", \.cache, .bytes(0...1 << 50),
+      "Size of the newest records that a node keeps on its disk; older records are read from the brokers. 0 keeps the whole log."
+    )
   }
 
   package func log(logger: Logger) -> KafkaLog.Configuration {

@@ -2,6 +2,7 @@ import CommandLine
 import Damage
 import DeclaredProjections
 import Disk
+import KafkaLog
 package import Lifecycle
 package import Log
 import Membership
@@ -25,6 +26,10 @@ package struct LogFeature: NodeFeature {
     configuration.maintenanceInterval = node.eventLog.maintenanceInterval
     configuration.openFilesMaximum = context.loops.descriptors.log
     configuration.topicDefaults = try node.defaultTopicSettings()
+    if node.isOnKafka {
+      configuration.remote = KafkaRecords(node.eventLog.kafka.log(logger: context.logger("log")))
+      if node.eventLog.kafka.cache > 0 { configuration.cacheBytes = node.eventLog.kafka.cache }
+    }
     (reserved, scrub) = (node.reservedNames, node.eventLog.scrub)
     cluster = node.isInCluster ? ClusterDirectory(in: node.dataPath) : nil
   }

@@ -2,6 +2,7 @@ import Backup
 import CommandLine
 import DeclaredProjections
 package import Disk
+import KafkaLog
 import Lifecycle
 package import Log
 import Membership
@@ -62,6 +63,7 @@ private final class HeldLock {
 package struct LogDirectories: Sendable {
   package let log: FilePath
   package let data: FilePath?
+  fileprivate var kafka: KafkaLogConfiguration?
 
   /// The log of a node.
   package init(data: FilePath) {
@@ -107,7 +109,25 @@ package struct LogDirectories: Sendable {
     if let open { return LogDirectory(of: open) }
     try requireLog(hint: hint)
     try requireOwnFormat()
-    return try LogDirectory(path: log, files: LocalFileSystem())
+    var directory = try LogDirectory(path: log, files: LocalFileSystem())
+    if let kafka { directory.remote = KafkaRecords(kafka.log(logger: .disabled)) }
+    return directory
+  }
+
+  /// The partitions whose older records are only in a Kafka cluster.
+  package func partialPartitions() throws -> [PartitionID] {
+    guard let data, try ClusterDirectory(in: data).isOnKafka else { return [] }
+    return try LogDirectory.partialPartitions(at: log, files: LocalFileSystem())
+  }
+
+  /// Throws if going on with this log alone would lose the records that only a Kafka cluster has.
+  package func requireWhole() throws {
+    guard let partition = try partialPartitions().first else { return }
+    throw CommandFailure(
+      .data,
+      "this node has only the newest records of \(partition), because its log is a cache of the Kafka cluster",
+      hint: "`varve log migrate from-kafka` fetches the others; if that cluster is lost, use a node with "
+        + "event_log.kafka.cache: 0, or `varve recover --from-backup`")
   }
 }
 
@@ -147,5 +167,9 @@ package enum WritableLog {
 }
 
 extension NodeConfiguration {
-  package var logDirectories: LogDirectories { LogDirectories(data: dataPath) }
+  package var logDirectories: LogDirectories {
+    var directories = LogDirectories(data: dataPath)
+    if isOnKafka { directories.kafka = eventLog.kafka }
+    return directories
+  }
 }

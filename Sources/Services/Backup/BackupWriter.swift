@@ -136,6 +136,11 @@ package final class BackupWriter {
   /// Begins a step of the progress.
   package func begin(_ step: String, bytes: Int) { advance = repository.observer.begin(step, bytes) }
 
+  /// The entries of the last backup whose names begin with a prefix.
+  func knownEntries(_ prefix: String) -> [BackupEntry] {
+    known.filter { $0.key.name.hasPrefix(prefix) }.flatMap(\.value)
+  }
+
   /// Takes an entry from the last backup. Returns false if that lacks this version.
   package func reuse(_ key: BackupEntry.Key, version: String) -> Bool {
     guard let entry = known[key]?.last(where: { $0.version == version }), entry.pieces.allSatisfy(isReusable)

@@ -5,6 +5,8 @@ package import Log
 import Runtime
 
 extension BackupWriter {
+  private static let remoteSegmentBytes = 16 << 20
+
   /// Adds the segments of a log. Its other files are derived from them when it is restored.
   package func add(_ cuts: [PartitionCut]) async throws {
     begin("copying the log", bytes: cuts.lazy.flatMap(\.segments).reduce(0) { $0 + $1.bytes })
@@ -29,6 +31,7 @@ extension BackupWriter {
   private func add(_ cut: PartitionCut) async throws -> PartitionCut.Extent {
     let extent = try await repository.pool.blocking { try cut.extent() }
     if let damage = cut.partition.damage { omit("\(damage)") }
+    if !cut.remoteOffsets.isEmpty { try await addRemoteRecords(of: cut, extent) }
     for segment in cut.segments {
       let (file, status) = try await repository.pool.blocking {
         let file = try cut.partition.directory.files.open(segment.path, .read)
@@ -51,6 +54,42 @@ extension BackupWriter {
       }
     }
     return extent
+  }
+
+  /// Adds the records before the local start as segments. The version of such a segment names its end, so that the next backup
+  /// need not read the records again.
+  private func addRemoteRecords(of cut: PartitionCut, _ extent: PartitionCut.Extent) async throws {
+    let (offsets, label) = (
+      cut.remoteOffsets, "remote \(manifest.timeline) \(manifest.timelines[extent.topicID] ?? 0) "
+    )
+    var ends: [Int64: Int64] = [:]
+    for entry in knownEntries("\(extent.folder)/") where entry.version.hasPrefix(label) {
+      if let base = Int64(FilePath(entry.key.name).name) {
+        ends[base] = Int64(entry.version.dropFirst(label.count))
+      }
+    }
+    var next = offsets.lowerBound
+    while next < offsets.upperBound {
+      let (base, key) = (next, BackupEntry.Key(.segment, "\(extent.folder)/\(next)"))
+      if let end = ends[base], end > base, end <= offsets.upperBound, reuse(key, version: "\(label)\(end)") {
+        next = end
+        continue
+      }
+      let limit = ends.keys.filter { $0 > base }.reduce(offsets.upperBound, min)
+      var content = ByteBuffer()
+      while next < limit && content.count < Self.remoteSegmentBytes {
+        let read = try await cut.partition.batches(
+          from: LogOffset(next), before: LogOffset(limit), bytesMaximum: 1 << 20)
+        // Behind the gap of a repair, the next batch may be that of a segment.
+        guard let read, read.next.value <= offsets.upperBound else {
+          next = offsets.upperBound
+          break
+        }
+        content.append(read.bytes)
+        next = read.next.value
+      }
+      try await add(key, version: "\(label)\(next)", content: content)
+    }
   }
 }
 

@@ -137,6 +137,7 @@ package struct ClusterFounding: Sendable {
       let epoch = max(stored?.epoch ?? 0, known.epoch)
 
       try requireSegments(hint: "to go on without the Kafka cluster, set it to segments")
+      try configuration.logDirectories.requireWhole()
       let address = try await configuration.checkForCluster(as: node, on: loop)
       try await requireStopped(known.roster.nodes)
       if stored == nil { try await closeLogCleanly() }

@@ -104,6 +104,7 @@ package struct KafkaMigration {
           hint: "run the command there, or let this node join it")
       }
       try requireLastLeader()
+      try configuration.logDirectories.requireWhole()
       let topics = try await withLog(on: loop) { try requireMovable($0) }
       try await kafka.createLeaderTopic()
       return try await KafkaTransfer.with(kafka) { transfer in
@@ -241,6 +242,7 @@ package struct KafkaMigration {
           guard var closed = transfer.installation, closed.phase == found.phase else {
             throw CommandFailure(.temporary, "another process is changing the log in the Kafka cluster")
           }
+          try configuration.logDirectories.requireWhole()
           try directory.store(closed.leadership)
           closed.phase = .closed
           closed.leadership.leader = Leadership.Member(replica: log.replica?.replica ?? .zero, node: own)

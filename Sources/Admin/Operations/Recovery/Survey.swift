@@ -72,6 +72,10 @@ package struct Survey: Sendable {
         "data",
         "\(data) has a log, to which \(Int(written).counted("record was", "records were")) written\(state)"
       ))
+    if let partial = try configuration.logDirectories.partialPartitions().first {
+      findings.append(
+        ("", "the log is a cache: the older records of \(partial) are only in the Kafka cluster"))
+    }
     guard let backup else { return }
     guard topics.contains(where: { backup.origins.contains("\($0.id)") }) else {
       // A start on an empty directory creates topics, and records the node's settings.

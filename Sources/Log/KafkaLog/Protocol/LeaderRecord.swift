@@ -36,6 +36,8 @@ struct PartitionBounds: Hashable, Sendable {
   var sparseEnd: Int64 = 0
   var purgedEnd: Int64 = 0
   var endsInGap = false
+  var totals = RunningTotals()
+  var producersEnd: Int64 = 0
 
   /// True if Kafka compacts the topic, or once did.
   var isCompacted: Bool { sparseEnd == .max }
@@ -144,9 +146,11 @@ extension PartitionBounds {
       topicID: try UUID(field: message.topicID), first: message.first, end: message.end,
       kafkaFirst: message.kafkaFirst, kafkaEnd: message.kafkaEnd, epoch: message.epoch,
       deletedBefore: message.deletedBefore, sparseEnd: message.sparseEnd, purgedEnd: message.purgedEnd,
-      endsInGap: message.endsInGap)
+      endsInGap: message.endsInGap,
+      totals: RunningTotals(bytes: message.totalBytes, latest: message.latestTimestamp),
+      producersEnd: message.producersEnd)
     guard
-      [first, end, kafkaFirst, kafkaEnd, deletedBefore, purgedEnd].allSatisfy(
+      [first, end, kafkaFirst, kafkaEnd, deletedBefore, purgedEnd, totals.bytes].allSatisfy(
         LeaderRecord.offsets.contains), first <= end, kafkaFirst <= kafkaEnd, epoch >= 0, sparseEnd >= 0
     else { throw LeaderRecord.malformed("bounds") }
   }
@@ -156,7 +160,8 @@ extension PartitionBounds {
     (message.topicID, message.first, message.end, message.epoch) = (topicID.field, first, end, epoch)
     (message.kafkaFirst, message.kafkaEnd, message.deletedBefore) = (kafkaFirst, kafkaEnd, deletedBefore)
     (message.sparseEnd, message.purgedEnd) = (sparseEnd, purgedEnd)
-    message.endsInGap = endsInGap
+    (message.endsInGap, message.producersEnd) = (endsInGap, producersEnd)
+    (message.totalBytes, message.latestTimestamp) = (totals.bytes, totals.latest)
     return message
   }
 }

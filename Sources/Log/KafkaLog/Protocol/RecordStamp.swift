@@ -21,6 +21,8 @@ struct RecordStamp: Hashable, Sendable {
   var epoch: Int32
   /// Kafka refuses some timestamps that the log accepts.
   var timestamp: Int64
+  /// They include the record's batch.
+  var totals = RunningTotals()
   var endsBatch = false
   var startsSegment = false
   /// True if the offsets before this one are missing because a repair has given up their records.
@@ -59,13 +61,13 @@ struct RecordStamp: Hashable, Sendable {
   }
 
   var header: RecordHeader {
-    var bytes = ByteBuffer(capacity: 52)
+    var bytes = ByteBuffer(capacity: 72)
     let flags = [endsBatch, startsSegment, followsGap, producer != nil, headers != nil, hasStandInKey]
     bytes.append(flags.reversed().reduce(UInt8(0)) { $0 << 1 | ($1 ? 1 : 0) })
     topicID.append(to: &bytes)
     bytes.append(bigEndian: offset)
     bytes.append(bigEndian: epoch)
-    bytes.append(bigEndian: timestamp)
+    for number in [timestamp, totals.bytes, totals.latest] { bytes.append(bigEndian: number) }
     if let producer {
       bytes.append(bigEndian: producer.sequence.id)
       bytes.append(bigEndian: producer.sequence.epoch)
@@ -100,6 +102,8 @@ extension RecordStamp {
       offset: try reader.readBigEndian(), epoch: try reader.readBigEndian(),
       timestamp: try reader.readBigEndian(), endsBatch: flags & 1 != 0, startsSegment: flags & 2 != 0,
       followsGap: flags & 4 != 0, hasStandInKey: flags & 32 != 0)
+    stamp.totals = RunningTotals(bytes: try reader.readBigEndian(), latest: try reader.readBigEndian())
+    guard LeaderRecord.offsets.contains(stamp.totals.bytes) else { return nil }
     if flags & 8 != 0 {
       let id: Int64 = try reader.readBigEndian()
       let epoch: Int16 = try reader.readBigEndian()

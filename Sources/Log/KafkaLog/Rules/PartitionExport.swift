@@ -26,11 +26,18 @@ struct PartitionExport {
     if Int64(stored.count) != header.nextOffset - from {
       bounds.sparseEnd = max(bounds.sparseEnd, header.nextOffset)
     }
+    if !stored.isEmpty {
+      bounds.totals.bytes += Int64(header.totalBytes)
+      // Records without a timestamp are as old as their arrival.
+      bounds.totals.latest = max(bounds.totals.latest, header.maxTimestamp < 0 ? now : header.maxTimestamp)
+      if Self.producer(of: header) != nil { bounds.producersEnd = header.nextOffset }
+    }
     for (index, entry) in stored.enumerated() {
       var stamp = RecordStamp(
         topicID: bounds.topicID, offset: entry.offset, epoch: epoch, timestamp: entry.timestamp,
         endsBatch: index == stored.count - 1, startsSegment: startsSegment && index == 0,
         followsGap: exchange(&bounds.endsInGap, with: false))
+      stamp.totals = bounds.totals
       if stamp.endsBatch { stamp.producer = Self.producer(of: header) }
       var record = stamp.stamping(entry.record, needsKey: bounds.isCompacted)
       record.timestamp = entry.timestamp > 0 ? min(entry.timestamp, now) : now

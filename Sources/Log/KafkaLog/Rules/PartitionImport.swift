@@ -76,6 +76,34 @@ struct PartitionImport {
     return .read(started)
   }
 
+  /// For a reader of the records from an offset within the bounds on.
+  ///
+  /// - Parameter position: the Kafka offset behind the earlier records; nil to guess it.
+  static func reading(
+    _ partition: PartitionID, from offset: Int64, at position: Int64?, _ bounds: PartitionBounds
+  ) -> PartitionImport {
+    var started = PartitionImport(
+      partition: partition, topicID: bounds.topicID, position: position ?? bounds.kafkaFirst, end: offset,
+      lastKnown: nil)
+    if position == nil && offset > bounds.first {
+      started.place(2 * (bounds.end - offset) + 16, before: bounds)
+    }
+    return started
+  }
+
+  /// Takes the complete batches, cut off at an offset.
+  mutating func takeBatches(before limit: Int64) throws -> [RecordBatch] {
+    try exchange(&batches, with: []).map(\.batch).filter { $0.header.baseOffset < limit }.map { batch in
+      guard batch.header.nextOffset > limit else { return batch }
+      let (offsets, epoch) = (batch.header.baseOffset..<limit, batch.header.leaderEpoch)
+      let records = batch.header.attributes.isControl ? [] : try batch.records().filter { $0.offset < limit }
+      if records.isEmpty && batch.header.recordCount > 0 {
+        return try Self.marker(covering: offsets, epoch: epoch)
+      }
+      return try RecordBatch(read: records, covering: offsets, leaderEpoch: epoch)
+    }
+  }
+
   private mutating func place(_ distance: Int64, before bounds: PartitionBounds) {
     position = max(bounds.kafkaFirst, bounds.kafkaEnd - distance)
     guess = position == bounds.kafkaFirst ? nil : distance

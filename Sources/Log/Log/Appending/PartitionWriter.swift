@@ -61,7 +61,7 @@ final class PartitionWriter {
   ) {
     partition = directory.partition
     self.directory = directory
-    self.settings = settings
+    self.settings = shared.writerSettings(settings)
     self.queue = queue
     self.table = table
     self.shared = shared
@@ -94,7 +94,7 @@ final class PartitionWriter {
     if requests.resign { failUncommitted(with: .closed) }
     if requests.reopen { reopen() }
     requests.afterReopening?.resume()
-    if let settings = requests.settings { self.settings = settings }
+    if let settings = requests.settings { self.settings = shared.writerSettings(settings) }
     if let (operation, waiter) = requests.replica { waiter.resume(returning: perform(operation)) }
     if let (step, waiter) = requests.healing {
       if !hasClosed { perform(step) }
@@ -540,7 +540,7 @@ final class PartitionWriter {
       try ProducerSnapshots(directory: directory).write(producers, at: highWatermark)
       let segments = table.segments
       let clean = CleanShutdown(
-        firstOffset: table.extent(.durable).first.value, nextOffset: highWatermark, segments: segments.count,
+        firstOffset: table.progress.first, nextOffset: highWatermark, segments: segments.count,
         activeBase: last.base, activeBytes: last.bytes)
       try clean.write(directory)
     } catch {

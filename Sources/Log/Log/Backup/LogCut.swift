@@ -32,6 +32,12 @@ public struct PartitionCut: Sendable {
   /// True if the topic has been deleted since. Its paths may belong to a new topic then.
   public var isDeleted: Bool { partition.table.isRetired }
 
+  /// The offsets that no segment has.
+  public var remoteOffsets: Range<Int64> {
+    let remote = partition.remoteOffsets
+    return remote.isEmpty ? remote : (min(first, end)..<end).clamped(to: 0..<remote.upperBound)
+  }
+
   /// They stay as they are only within `EventLog.withoutMaintenance`.
   public var segments: [Segment] {
     let directory = partition.directory

@@ -74,7 +74,7 @@ public final class Partition: Sendable {
       firstOpenTransaction: recovered.firstOpenTransaction, aborted: recovered.aborted,
       damage: recovered.damage, failure: recovered.failure, readerFiles: shared.readerFiles,
       highWatermark: recovered.highWatermark, history: recovered.history,
-      isReplicated: shared.replica != nil, onDamage: damaged.note)
+      isReplicated: shared.replica != nil, remote: shared.remote, onDamage: damaged.note)
     metrics = shared.metrics.partitionMetrics(for: directory.partition.topic)
     preallocator = SegmentPreallocator(scheduler: shared.scheduler, time: shared.time, logger: shared.logger)
     writer = ThreadConfined(

@@ -39,6 +39,8 @@ public struct BatchReader: Sendable {
   private var knownEnd: LogOffset
   /// The leader epoch of the last batch.
   private var epoch: Int32?
+  /// The next batches from before the local start.
+  private var fetched: ArraySlice<RecordBatch> = []
 
   private struct OpenSegment {
     let info: ReadableSegment
@@ -76,10 +78,14 @@ public struct BatchReader: Sendable {
         // The block may contain data from beyond the old end, which was incomplete when it was read.
         if segment?.info.bytes == nil { block = ByteBuffer() }
       }
-      if segment == nil { try open(source.segment(of: nextOffset.value)) }
+      if let (store, range) = try dueFetch() {
+        try take(store.batchesBlocking(in: range), of: range)
+        continue
+      }
+      if segment == nil && fetched.isEmpty { try open(source.segment(of: nextOffset.value)) }
       let found: RecordBatch?
       do throws(LogError) {
-        found = try readBatch()
+        found = fetched.isEmpty ? try readBatch() : takeFetched()
       } catch {
         guard wasTruncated else { throw error }
         try restart()
@@ -142,6 +148,29 @@ public struct BatchReader: Sendable {
       || header.baseOffset > expected && self.header(after: header)?.baseOffset ?? -1 >= header.nextOffset
   }
 
+  // MARK: Before the local start
+
+  private func dueFetch() throws(LogError) -> (store: any RemoteRecords, range: RemoteRange)? {
+    segment == nil && fetched.isEmpty ? try source.remoteRange(from: nextOffset) : nil
+  }
+
+  /// Spares `next` the wait for the remote store, which would occupy a thread.
+  mutating func prefetch() async throws(LogError) {
+    if let (store, range) = try dueFetch() { try take(await store.batches(in: range), of: range) }
+  }
+
+  private mutating func take(_ batches: [RecordBatch], of range: RemoteRange) throws(LogError) {
+    if source.isRetired { throw .unknownTopic(range.partition.topic) }
+    fetched = batches[...]
+    if batches.isEmpty { nextOffset = LogOffset(range.offsets.upperBound) }
+  }
+
+  private mutating func takeFetched() -> RecordBatch? {
+    // An empty slice would keep the memory of all its batches.
+    defer { if fetched.isEmpty { fetched = [] } }
+    return fetched.popFirst()
+  }
+
   // MARK: Truncation
 
   /// True if data that this reader may have buffered was truncated.
@@ -164,7 +193,9 @@ public struct BatchReader: Sendable {
 
   /// True if the next batch is in memory or so recent that it must be in the page cache.
   func canReadInline(_ table: SegmentTable) -> Bool {
-    guard let segment else { return false }
+    guard let segment else { return fetched.first?.header.attributes.isControl == false }
+    // Behind a segment that has left the cache, the reader may have to wait for the remote store.
+    if table.remote != nil && table.remoteOffsets.contains(nextOffset.value) { return false }
     if nextOffset < knownEnd {
       if block.count >= RecordBatchHeader.byteCount { return hasWholeBatch }
     } else if table.extent(options.isolation).end <= nextOffset {
@@ -199,6 +230,8 @@ public struct BatchReader: Sendable {
     var foreign: Corruption?
     while true {
       guard let found = candidate else {
+        // The segment has just left the cache.
+        if source.remoteOffsets.contains(nextOffset.value) { return }
         if let damage = source.damage(inSegment: 0) { throw .damaged(damage) }
         let extent = try source.extent(options.isolation)
         throw .offsetOutOfRange(
@@ -487,11 +520,19 @@ extension BatchReader {
     at timestamp: Int64, in source: any BatchSource, _ options: Options
   ) throws(LogError) -> TimedOffset? {
     let extent = try source.extent(options.isolation)
-    guard let segment = try source.segment(notBefore: timestamp) else { return nil }
-    let start = try LogError.wrapFileErrors { () throws(FileError) in
-      try SegmentIndexReader(directory: source.directory, base: segment.base)
-        .offset(before: timestamp, in: segment.activeIndex)
+    var start: Int64?
+    if let segment = try source.segment(notBefore: timestamp) {
+      start = try LogError.wrapFileErrors { () throws(FileError) in
+        try SegmentIndexReader(directory: source.directory, base: segment.base)
+          .offset(before: timestamp, in: segment.activeIndex)
+      }
     }
+    // The remote store is asked last, so that it answers for the segments that have left the cache meanwhile.
+    if let (store, range) = try source.remoteRange(from: LogOffset(source.remoteOffsets.lowerBound)) {
+      let offset = try store.offset(before: timestamp, in: range)
+      if offset < range.offsets.upperBound { start = offset }
+    }
+    guard let start else { return nil }
     var reader = try BatchReader(
       source, from: min(max(LogOffset(start), extent.first), extent.end), options: options)
     while let batch = try reader.next() {

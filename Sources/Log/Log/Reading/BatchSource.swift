@@ -43,6 +43,9 @@ protocol BatchSource: Sendable {
   func verify(sealed base: Int64, _ status: FileStatus) throws(FileError) -> Corruption?
   /// The epoch in which a record was appended; nil if only its batch can tell.
   func leaderEpoch(at offset: Int64) -> Int32?
+  /// The offsets before the local start, which `remote` has.
+  var remoteOffsets: Range<Int64> { get }
+  var remote: (any RemoteRecords)? { get }
 }
 
 extension BatchSource {

@@ -6,6 +6,7 @@ import Runtime
 /// published high watermark. Without a writer, and in directories of Kafka's, it is the end of the last valid batch.
 final class DirectorySource: BatchSource {
   let directory: SegmentDirectory
+  let remote: (any RemoteRecords)?
   /// The lock that a writer would hold; nil if this process is the writer.
   private let lockPath: FilePath?
   private let state = LockedValue(State())
@@ -32,7 +33,8 @@ final class DirectorySource: BatchSource {
   /// Attempts to read files that change meanwhile.
   private static let attemptsMaximum = 64
 
-  init(_ directory: SegmentDirectory, lockPath: FilePath?) {
+  init(_ directory: SegmentDirectory, lockPath: FilePath?, remote: (any RemoteRecords)? = nil) {
+    self.remote = remote
     self.directory = directory
     self.lockPath = lockPath
   }
@@ -106,6 +108,8 @@ final class DirectorySource: BatchSource {
 
   // MARK: Offsets
 
+  var remoteOffsets: Range<Int64> { state.withLock { $0.listing.remoteOffsets } }
+
   /// Only durable records are visible, whatever the isolation level.
   func extent(_ isolation: ReadIsolation) throws(LogError) -> OffsetRange {
     do throws(FileError) { return try durableExtent() } catch { throw .file(error) }
@@ -119,7 +123,7 @@ final class DirectorySource: BatchSource {
     while true {
       do throws(FileError) {
         let end = try end(listing)
-        let first = max(listing.first?.base ?? 0, min(listing.logStart, end))
+        let first = max(listing.remoteOffsets.lowerBound, min(listing.logStart, end))
         return OffsetRange(first: LogOffset(first), end: LogOffset(max(first, end)))
       } catch {
         // The last segment was replaced after the listing.
@@ -306,15 +310,18 @@ struct SegmentListing: Sendable {
   let entries: ContiguousArray<Entry>
   /// Earlier records were deleted by a request; 0 if there was none.
   let logStart: Int64
+  let remoteOffsets: Range<Int64>
 
   static let empty = SegmentListing(entries: [], logStart: 0)
 
   /// Attempts to list a directory that changes meanwhile.
   private static let attemptsMaximum = 16
 
-  private init(entries: ContiguousArray<Entry>, logStart: Int64) {
+  private init(entries: ContiguousArray<Entry>, logStart: Int64, remoteStart: Int64? = nil) {
     self.entries = entries
     self.logStart = logStart
+    remoteOffsets = RemoteStart.offsets(
+      from: remoteStart, deletedBefore: logStart, localStart: entries.first?.base ?? 0)
   }
 
   init(_ directory: SegmentDirectory) throws(FileError) {
@@ -336,6 +343,7 @@ struct SegmentListing: Sendable {
     var entries: ContiguousArray<Entry> = []
     var swaps: ContiguousArray<Entry> = []
     var logStart: Int64 = 0
+    var remoteStart: Int64?
     for entry in try directory.files.list(directory.path) where entry.kind == .file {
       if let parsed = SegmentFileName.parse(entry.name), parsed.kind == .log {
         entries.append(Entry(base: parsed.base, swap: nil))
@@ -343,6 +351,8 @@ struct SegmentListing: Sendable {
         swaps.append(Entry(base: base, swap: directory.path / entry.name))
       } else if entry.name == SegmentDirectory.logStartName {
         if case .offset(let offset) = try LogStart.load(directory) { logStart = offset }
+      } else if entry.name == RemoteStart.fileName {
+        remoteStart = try RemoteStart.load(directory)
       }
     }
     for swap in swaps {
@@ -350,7 +360,7 @@ struct SegmentListing: Sendable {
       entries.removeAll { $0.base == swap.base || ($0.base > swap.base && $0.base < end) }
       entries.insert(swap, at: entries.partitionPoint { $0.base < swap.base })
     }
-    return SegmentListing(entries: entries, logStart: logStart)
+    return SegmentListing(entries: entries, logStart: logStart, remoteStart: remoteStart)
   }
 
   var first: Entry? { entries.first }

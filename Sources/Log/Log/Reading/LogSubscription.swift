@@ -71,6 +71,7 @@ public struct LogSubscription: Sendable {
   private mutating func readOnce<Output: Sendable>(
     _ body: @escaping @Sendable (inout BatchReader) throws(LogError) -> Output
   ) async throws(LogError) -> Output {
+    if partition.table.remote != nil { try await reader.prefetch() }
     if reader.canReadInline(partition.table) { return try body(&reader) }
     let current = reader
     let (advanced, output) = try await partition.shared.pool.perform { () throws(LogError) in

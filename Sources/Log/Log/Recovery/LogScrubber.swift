@@ -111,7 +111,7 @@ public struct LogScrubber: Sendable {
   private static func scrub(_ section: Section, _ bytesMaximum: Int) -> (rest: Section?, bytes: Int) {
     var (section, bytes) = (section, 0)
     let partition = section.partition
-    section.next = max(section.next, partition.extent().first)
+    section.next = max(section.next, LogOffset(partition.progress.first))
     // A partition that refuses appends is reported already.
     guard partition.status == .open, section.next < section.end else { return (nil, 0) }
     do throws(LogError) {

@@ -109,6 +109,7 @@ struct PartitionRecovery {
     recovered.committedEnd = end
     recovered.uncommittedEnds = ends.filter { $0.marker >= end }
     recovered.history.purgedEnd = try PurgedEnd.read(directory, sealedEnd: active.base)
+    recovered.history.remoteStart = try RemoteStart.load(directory)
   }
 
   private func findEpochs(of recovered: inout RecoveredPartition) throws(FileError) {

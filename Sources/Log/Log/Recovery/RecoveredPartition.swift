@@ -29,4 +29,5 @@ struct ReplicaHistory {
   var epochs = LeaderEpochCheckpoint()
   var deletedBefore: Int64 = 0
   var purgedEnd: Int64 = 0
+  var remoteStart: Int64?
 }

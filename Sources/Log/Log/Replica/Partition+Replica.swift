@@ -4,7 +4,7 @@ import Runtime
 
 /// The state of a replicated partition, as far as leader and follower compare it.
 public struct ReplicaProgress: Hashable, Sendable {
-  /// The first retained offset.
+  /// The first retained offset on the disk.
   public var first: Int64
   /// The offset after the last written record.
   public var end: Int64
@@ -132,7 +132,7 @@ extension Partition {
     try await body()
   }
 
-  private func perform(_ operation: ReplicaOperation) async throws(LogError) {
+  func perform(_ operation: ReplicaOperation) async throws(LogError) {
     let failure: LogError? = await suspend { (waiter: Waiter<LogError?>) in
       let refusal = queue.withLock { queue -> LogError? in
         precondition(

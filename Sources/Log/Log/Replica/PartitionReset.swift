@@ -77,7 +77,10 @@ public struct PartitionReset: Hashable, Sendable {
   static func finish(in directory: SegmentDirectory, epochs: EpochFile?) throws(FileError) {
     guard let reset = try read(directory) else { return }
     let files = directory.files
-    let kept = [SegmentDirectory.metadataName, SegmentDirectory.topicName, SegmentDirectory.resetName]
+    let kept = [
+      SegmentDirectory.metadataName, SegmentDirectory.topicName, SegmentDirectory.resetName,
+      RemoteStart.fileName,
+    ]
     for entry in try files.list(directory.path) where entry.kind == .file && !kept.contains(entry.name) {
       try files.remove(directory.path / entry.name)
     }

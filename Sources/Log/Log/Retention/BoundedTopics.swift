@@ -26,9 +26,11 @@ extension EventLog {
 
 /// Records leave the disk only with their whole segment, so a limit of history works with the boundaries of segments.
 extension Partition {
-  /// The first offset of the segment that has an offset, or of the active segment for a later one.
+  /// The first offset of the segment that has an offset, or of the active segment for a later one. Records before the
+  /// local start have no segments, and can be deleted up to any offset.
   public func segmentStart(of offset: LogOffset) -> LogOffset {
-    LogOffset(table.segments.last { $0.base <= offset.value }?.base ?? 0)
+    if remoteOffsets.contains(offset.value) { return offset }
+    return LogOffset(table.segments.last { $0.base <= offset.value }?.base ?? 0)
   }
 
   /// Returns when all records so far are in sealed segments.

@@ -128,7 +128,8 @@ extension EventLog {
   private func compact(
     _ partition: Partition, isRequested: Bool, now: Int64? = nil
   ) -> Result<CompactionReport.Part, LogError>? {
-    if isComplete(partition) { return nil }
+    // A tombstone must not go while the remote store may have the record that it deletes.
+    if isComplete(partition) || !partition.remoteOffsets.isEmpty { return nil }
     let now = now ?? shared.time.earliest.milliseconds
     var settings = partition.settings
     // The horizon that a tombstone gets must count from the present, even if `now` is far behind it.
@@ -231,7 +232,7 @@ extension EventLog {
     }
   }
 
-  private func isComplete(_ partition: Partition) -> Bool {
+  func isComplete(_ partition: Partition) -> Bool {
     configuration.completeTopics.contains(partition.id.topic.text)
   }
 
@@ -245,7 +246,7 @@ extension EventLog {
       + state.withLock { $0.catalogue.positions(in: partition.id) }
   }
 
-  private func lowestPosition(in partition: Partition) -> ConsumerPosition? {
+  func lowestPosition(in partition: Partition) -> ConsumerPosition? {
     var positions = consumerPositions(in: partition)
     if let follower = partition.followerPositions.withLock({ $0.values.min() }) {
       positions.append(

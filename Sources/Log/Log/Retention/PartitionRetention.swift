@@ -21,6 +21,9 @@ struct PartitionRetention {
     try table.resume(&history)
     var part = RetentionReport.Part(
       partition: table.directory.partition, first: table.extent(.durable).first)
+    // The oldest records expire first, and the leader deletes those in the remote store.
+    guard table.remoteOffsets.isEmpty else { return part }
+    try table.storeRemoteStart(nil)
     try delete(unreadableSegments(), &history, &part)
     guard settings.cleanup.deletes else { return part }
     var plan = try plan()

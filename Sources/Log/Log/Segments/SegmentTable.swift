@@ -12,6 +12,7 @@ final class SegmentTable: BatchSource {
   /// The files of sealed segments that match their fingerprints, by their bases.
   private let verified = LockedValue<[Int64: (inode: UInt64, modified: Timestamp)]>([:])
   let isReplicated: Bool
+  let remote: (any RemoteRecords)?
   private let onDamage: @Sendable (Corruption) -> Void
 
   struct State {
@@ -20,6 +21,7 @@ final class SegmentTable: BatchSource {
     var segments: ContiguousArray<SegmentInfo>
     /// Nil if the partition is read-only.
     var active: ActiveIndex?
+    /// The local start.
     var first: Int64
     var writtenEnd: Int64
     var highWatermark: Int64
@@ -41,6 +43,10 @@ final class SegmentTable: BatchSource {
     var truncations = 0
     var isClosed = false
     var isRetired = false
+
+    var remoteOffsets: Range<Int64> {
+      RemoteStart.offsets(from: history.remoteStart, deletedBefore: history.deletedBefore, localStart: first)
+    }
 
     /// Lookups search the segments by their bases, and the writer's reports apply to the last one.
     func checkOrder() {
@@ -76,11 +82,13 @@ final class SegmentTable: BatchSource {
     aborted: AbortedTransactions = AbortedTransactions(), damage: Corruption? = nil,
     failure: LogError? = nil, readerFiles: ReaderFiles? = nil, highWatermark: Int64? = nil,
     history: ReplicaHistory = ReplicaHistory(), isReplicated: Bool = false,
+    remote: (any RemoteRecords)? = nil,
     onDamage: @escaping @Sendable (Corruption) -> Void
   ) {
     self.directory = directory
     self.readerFiles = readerFiles
     self.isReplicated = isReplicated
+    self.remote = remote
     self.onDamage = onDamage
     state = LockedValue(
       State(
@@ -95,7 +103,8 @@ final class SegmentTable: BatchSource {
   func extent(_ isolation: ReadIsolation) -> OffsetRange {
     state.withLock { state in
       let end = isolation == .durable ? state.highWatermark : state.writtenEnd
-      return OffsetRange(first: LogOffset(state.first), end: LogOffset(max(end, state.first)))
+      return OffsetRange(
+        first: LogOffset(state.remoteOffsets.lowerBound), end: LogOffset(max(end, state.first)))
     }
   }
 
@@ -105,6 +114,9 @@ final class SegmentTable: BatchSource {
       LogOffset(max(state.first, min(state.firstOpenTransaction ?? .max, state.highWatermark)))
     }
   }
+
+  var remoteOffsets: Range<Int64> { state.withLock { $0.remoteOffsets } }
+  var remoteStart: Int64? { state.withLock { $0.history.remoteStart } }
 
   var failure: LogError? { state.withLock { $0.failure } }
 
@@ -312,6 +324,12 @@ final class SegmentTable: BatchSource {
       state.aborted.removeAll(before: state.segments[0].base)
       return state.first
     }
+  }
+
+  func storeRemoteStart(_ offset: Int64?) throws(FileError) {
+    if offset == remoteStart { return }
+    try RemoteStart.replace(with: offset, in: directory)
+    state.withLock { $0.history.remoteStart = offset }
   }
 
   /// Hides the records before `offset`.

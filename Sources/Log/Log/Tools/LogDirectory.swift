@@ -9,6 +9,8 @@ public struct LogDirectory: Sendable {
   public let files: any FileSystem
   /// The log, if this process has it open.
   private let log: EventLog?
+  /// Without it, a reader of records before a local start gets an error.
+  public var remote: (any RemoteRecords)?
 
   public static let lockName = EventLog.lockName
 
@@ -37,6 +39,7 @@ public struct LogDirectory: Sendable {
   /// The files of a log that this process has open. Topics and consumers are taken from its memory.
   public init(of log: EventLog) {
     (path, files, self.log) = (log.path, log.shared.files, log)
+    remote = log.remote
   }
 
   var isOwn: Bool { log != nil }
@@ -142,7 +145,7 @@ public struct LogDirectory: Sendable {
     try Self.partitionDirectories(at: path, files)
   }
 
-  private static func partitionDirectories(
+  static func partitionDirectories(
     at path: FilePath, _ files: any FileSystem
   ) throws(LogError) -> [PartitionID] {
     try LogError.wrapFileErrors { () throws(FileError) in

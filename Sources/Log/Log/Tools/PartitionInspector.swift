@@ -39,20 +39,21 @@ public struct PartitionInspector: Sendable {
   init(_ id: PartitionID, in log: LogDirectory, topic: TopicDescription?) throws(LogError) {
     self.init(
       id, path: log.path / id.directoryName, files: log.files, settings: topic?.settings,
-      topicID: topic?.id, lockPath: log.lockPath, isOwn: log.isOwn)
+      topicID: topic?.id, lockPath: log.lockPath, isOwn: log.isOwn, remote: log.remote)
     try refresh()
   }
 
   private init(
     _ id: PartitionID, path: FilePath, files: any FileSystem, settings: TopicSettings?, topicID: UUID?,
-    lockPath: FilePath, isOwn: Bool
+    lockPath: FilePath, isOwn: Bool, remote: (any RemoteRecords)? = nil
   ) {
     self.id = id
     self.settings = settings
     self.topicID = topicID
     self.lockPath = lockPath
     source = DirectorySource(
-      SegmentDirectory(files: files, path: path, partition: id), lockPath: isOwn ? nil : lockPath)
+      SegmentDirectory(files: files, path: path, partition: id), lockPath: isOwn ? nil : lockPath,
+      remote: remote)
   }
 
   public var directory: SegmentDirectory { source.directory }

@@ -34,7 +34,9 @@ public struct PartitionStatistics: Sendable {
     readOptions.controlBatches = true
     var damage: Corruption?
     do throws(LogError) {
-      var reader = try partition.reader(from: .beginning, options: readOptions)
+      let remote = partition.source.remoteOffsets
+      var reader = try partition.reader(
+        from: remote.isEmpty ? .beginning : .offset(LogOffset(remote.upperBound)), options: readOptions)
       while let batch = try reader.next() { try collector.note(batch, of: partition.id, progress) }
     } catch .damaged(let met) {
       damage = met

@@ -37,6 +37,10 @@ public final class EventLog: Sendable {
     public var isOnlyCopy = false
     /// A directory in the machine's memory, through which a replicated log passes its `standing` to the next process.
     public var memory: FilePath?
+    /// The store with the records that a replicated log does not have on its disk.
+    public var remote: (any RemoteRecords)?
+    /// The size to which `trimCache` limits the segments; nil keeps all.
+    public var cacheBytes: Int?
     /// Called before each partition is opened and recovered, with its number from 1 and the total.
     public var onOpening: @Sendable (_ number: Int, _ total: Int) -> Void = { _, _ in }
     /// False opens only the internal topic, in order to repair it.

@@ -177,7 +177,9 @@ final class OperationSession {
     else { return try await configuration() }
     var configuration = NodeConfiguration()
     configuration.data = try dataPath().string
-    return configuration
+    // Only the node's own settings name the brokers.
+    return try configuration.logDirectories.partialPartitions().isEmpty
+      ? configuration : await self.configuration()
   }
 
   // MARK: Ways

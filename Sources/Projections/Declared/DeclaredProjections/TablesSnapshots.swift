@@ -52,7 +52,8 @@ final class TablesSnapshots: Sendable {
     let taken = newest.withLock { $0?.state.revision == state.revision ? $0?.milliseconds : nil } ?? 0
     let age = Duration.milliseconds(abs(context.time.wall.milliseconds - taken))
     return log.hasDeleted(from: base, of: state.revision)
-      || distance >= Self.policy.everyEvents && age >= Self.policy.checkInterval
+      || (distance >= Self.policy.everyEvents || log.hasDropped(from: base, of: state.revision))
+        && age >= Self.policy.checkInterval
       || age >= context.settings.snapshotInterval && log.removesEvents(of: state.revision)
   }
 
@@ -105,18 +106,23 @@ final class TablesSnapshots: Sendable {
     await access.lock()
     defer { access.unlock() }
     var found = try await find { try self.canContinue($0, as: target) }
+    let isActive = context.history.withLock { $0.entries[name]?.activated == target.number }
+    let isRequired =
+      isNeeded(from: target.start, of: target) || isActive && context.log.hasCompactedAway(eventsOf: target)
     if found == nil, let fetch = context.settings.fetchSnapshot,
-      isNeeded(from: target.start, of: target)
-        || context.history.withLock({ $0.entries[name]?.activated == target.number })
-          && context.log.hasCompactedAway(eventsOf: target)
+      isRequired || isActive && context.log.hasDropped(from: target.start, of: target)
     {
-      try await fetch(target) { [self] path in
-        let state = try await directory.inspectSnapshot(at: path, on: context.loop.pool) {
-          try await TablesState.read(from: $0)
+      do {
+        try await fetch(target) { [self] path in
+          let state = try await directory.inspectSnapshot(at: path, on: context.loop.pool) {
+            try await TablesState.read(from: $0)
+          }
+          guard let state, try canContinue(state, as: target) else {
+            throw DeclaredProjectionError("its snapshot is too old")
+          }
         }
-        guard let state, try canContinue(state, as: target) else {
-          throw DeclaredProjectionError("its snapshot is too old")
-        }
+      } catch  where !isRequired && !Task.isCancelled {
+        logger.info("no node has sent a snapshot, replaying from Kafka")
       }
       found = try await find(checksPages: false) { try self.canContinue($0, as: target) }
     }
@@ -171,6 +177,11 @@ extension EventLog {
   /// True if a partition that a revision reads now begins after its position.
   func hasDeleted(from positions: Positions, of revision: Revision) -> Bool {
     sources(of: revision).contains { $0.extent().first.value > positions[$0.id, default: 0] }
+  }
+
+  /// True if events behind a position have left the cache, so that a replay would read them from Kafka.
+  func hasDropped(from positions: Positions, of revision: Revision) -> Bool {
+    sources(of: revision).contains { $0.remoteOffsets.contains(positions[$0.id, default: 0]) }
   }
 
   func removesEvents(of revision: Revision) -> Bool {

@@ -81,14 +81,23 @@ package final class SnapshotTransfer: Sendable {
 
   // MARK: Fetching
 
-  /// Fetches a snapshot if the node has no tables of the projection, and cannot compute them. The engine then restores it as it
-  /// would one of its own.
+  /// Fetches a snapshot if the node has no tables of the projection, and cannot compute them from its disk. The engine then
+  /// restores it as it would one of its own.
   func fetchIfNeeded(_ projection: some Projection, for engine: ProjectionEngine)
     async throws
   {
-    guard try await engine.needsSnapshot(of: projection) else { return }
-    try await fetch(
-      projection.name, version: projection.version, of: [projection.topic], for: engine)
+    guard try await engine.startsEmpty(projection) else { return }
+    let isNeeded = try await engine.needsSnapshot(of: projection)
+    guard
+      try isNeeded
+        || engine.log.topic(projection.topic).partitions.contains(where: { !$0.remoteOffsets.isEmpty })
+    else { return }
+    do {
+      try await fetch(projection.name, version: projection.version, of: [projection.topic], for: engine)
+    } catch  where !isNeeded && !Task.isCancelled {
+      logger.info(
+        "no node has sent a snapshot, replaying from Kafka", ["projection": .string(projection.name.text)])
+    }
   }
 
   /// Adds the first snapshot of another node that passes `check`.

@@ -120,6 +120,14 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
   /// True if a repair has given up records between the last one and `end`.
   var endsInGap: Bool = false
 
+  /// The size of all batches so far, deleted ones included, and their latest timestamp.
+  var totalBytes: Int64 = 0
+
+  var latestTimestamp: Int64 = 0
+
+  /// The offset after the last batch of an idempotent producer.
+  var producersEnd: Int64 = 0
+
   private var _topicID: ByteBuffer?
 
   init() {}
@@ -135,6 +143,9 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
     .plain(8, .int64, MemoryLayout<Self>.offset(of: \.sparseEnd)),
     .plain(9, .int64, MemoryLayout<Self>.offset(of: \.purgedEnd)),
     .plain(11, .bool, MemoryLayout<Self>.offset(of: \.endsInGap)),
+    .plain(12, .int64, MemoryLayout<Self>.offset(of: \.totalBytes)),
+    .plain(13, .int64, MemoryLayout<Self>.offset(of: \.latestTimestamp)),
+    .plain(14, .int64, MemoryLayout<Self>.offset(of: \.producersEnd)),
   ])
 }
 

@@ -292,12 +292,16 @@ extension ProjectionEngine {
     }
   }
 
-  /// True if a projection has neither tables nor a snapshot, and the log lacks events that no operator has given up.
-  public func needsSnapshot(of projection: some Projection) async throws -> Bool {
+  /// True if a projection in SQLite has a topic, but neither tables nor a snapshot.
+  public func startsEmpty(_ projection: some Projection) async throws -> Bool {
     guard let store = readModels.snapshotStore, try await readModels.generations(of: projection.name).isEmpty,
-      try !store.snapshotList(of: projection.name).contains(where: { $0.version == projection.version }),
-      try await log.events.contains(projection.topic)
+      try !store.snapshotList(of: projection.name).contains(where: { $0.version == projection.version })
     else { return false }
+    return try await log.events.contains(projection.topic)
+  }
+
+  /// True if the log lacks events of a projection that no operator has given up.
+  public func needsSnapshot(of projection: some Projection) async throws -> Bool {
     let check = try await LossCheck(of: projection, in: readModels, against: log.events)
     return try await !gapEnds(in: check.partitions, except: check.acceptedGaps).isEmpty
   }
@@ -335,6 +339,18 @@ extension ProjectionEngine {
     }
   }
 
+  /// True if events that the tables have, and no snapshot has, have left the cache. A new node would replay those events from Kafka.
+  private func isBehindCache(_ service: any RunningProjection) throws -> Bool {
+    guard log.cacheBytes != nil else { return false }
+    var starts: [PartitionID: LogOffset] = [:]
+    for (id, position) in service.tables.positions {
+      let remote = try log.partition(id).remoteOffsets
+      if !remote.isEmpty { starts[id] = LogOffset(min(position, remote.upperBound)) }
+    }
+    return try !starts.isEmpty
+      && snapshot(of: service.name, version: service.version, reaching: starts) == nil
+  }
+
   /// Takes snapshots of a projection according to the policy, until the projection is closed.
   func keepSnapshots(of service: any RunningProjection) {
     if configuration.readModels.snapshotStore == nil { return }
@@ -344,7 +360,7 @@ extension ProjectionEngine {
       let job = PeriodicJob("snapshot-\(service.name)", every: policy.checkInterval, time: time)
       await job.run(logger: logger) {
         let count = service.tables.eventCount
-        if count - last < Int64(policy.everyEvents) { return }
+        if count - last < Int64(policy.everyEvents), try !isBehindCache(service) { return }
         last = count
         let snapshot = try await takeSnapshot(of: service.name)
         logger.info(

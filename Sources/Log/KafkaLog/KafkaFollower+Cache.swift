@@ -1,0 +1,33 @@
+import Log
+
+extension Partition {
+  /// Makes the first offset that of Kafka, whatever the disk has. A leader deletes in Kafka what lies before its first offset, so
+  /// that offset must not depend on a file that may have been lost.
+  func alignStart(with bounds: PartitionBounds, cacheBytes: Int?) async throws {
+    guard !id.topic.isInternal, progress.end <= bounds.end else { return }
+    switch CacheStart(progress, bounds, cacheBytes: isCached ? cacheBytes : nil) {
+    case .whole: try await setRemoteStart(nil)
+    case .partial: try await setRemoteStart(bounds.first)
+    case .skip:
+      let epochs = LeaderEpochCheckpoint().adding(bounds.epoch, at: bounds.end - 1)
+      try await setRemoteStart(bounds.first, PartitionReset(start: bounds.end, purgedEnd: 0, epochs: epochs))
+    case .refill:
+      let reset = PartitionReset(start: bounds.first, purgedEnd: 0, epochs: LeaderEpochCheckpoint())
+      try await setRemoteStart(bounds.first, reset)
+      try await setRemoteStart(nil)
+    }
+  }
+}
+
+extension KafkaFollower {
+  /// Drops segments that Kafka has. While there is a doubt about that, they may be the only copy.
+  func trimCache(of log: EventLog) async throws {
+    guard hasReadLeaderTopic, obstacle == nil, objection(to: log) == nil else { return }
+    try await log.trimCache { partition in
+      guard let known = bounds[partition.id],
+        log.partition(partition.id, ofTopic: known.topicID) === partition
+      else { return 0 }
+      return known.end
+    }
+  }
+}

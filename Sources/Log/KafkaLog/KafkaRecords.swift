@@ -1,0 +1,281 @@
+import Core
+import KafkaClient
+package import Log
+import LogReplication
+import Runtime
+
+/// Reads the records before a partition's local start from the brokers. It has no client and no thread before the first read.
+///
+/// `@unchecked Sendable`: its variables are used on `loop` only.
+package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
+  private struct Key: Hashable {
+    let topicID: UUID
+    let index: Int
+  }
+
+  /// The state behind a read, from which the same reader is likely to go on.
+  private struct Cursor {
+    var machine: PartitionImport
+    /// Nil if another cursor has taken the consumer.
+    var consumer: KafkaConsumer?
+    var used: MonotonicInstant
+  }
+
+  /// Each consumer fetches up to 64 MiB ahead.
+  private static let consumersMaximum = 4
+  private static let cursorsMaximum = 64
+  private static let probesMaximum = 256
+  private static let readBytes = 1 << 20
+  /// Within this number of records from the end, reading them is faster than a search.
+  private static let nearEnd: Int64 = 64
+  private static let patience = Duration.seconds(20)
+  private static let idleTime = Duration.seconds(10)
+  /// Readers block the threads of their own loops' pools, so the work for those readers needs another loop.
+  private static let loop = Result<EventLoop, any Error> {
+    try EventLoop.start(
+      name: "kafka-read", pool: BlockingPool(name: "kafka-read-io", threads: 1, queueLimit: 64))
+  }
+
+  /// The newest bounds that this process knows. A running node keeps them current.
+  let bounds = LockedValue<[PartitionID: PartitionBounds]>([:])
+  private let configuration: KafkaLog.Configuration
+  private let turns = AsyncSemaphore(permits: consumersMaximum)
+  private let time = SystemTime()
+  private var client: KafkaLog?
+  /// The least recently used comes first.
+  private var cursors: [Cursor] = []
+  private var isExpiring = false
+  private var probes: [Key: [StampSearch.Probe]] = [:]
+
+  package init(_ configuration: KafkaLog.Configuration) { self.configuration = configuration }
+
+  // MARK: For readers
+
+  package func batches(in range: RemoteRange) async throws(LogError) -> [RecordBatch] {
+    try await withBounds(of: range) { [self] in try await read(range, $0, on: $1) }
+  }
+
+  package func batchesBlocking(in range: RemoteRange) throws(LogError) -> [RecordBatch] {
+    try block { [self] () async throws(LogError) in try await batches(in: range) }
+  }
+
+  package func offset(before timestamp: Int64, in range: RemoteRange) throws(LogError) -> Int64 {
+    let end = range.offsets.upperBound
+    return try block { [self] () async throws(LogError) in
+      try await withBounds(of: range) { [self] bounds, _ in
+        if bounds.totals.latest < timestamp { return end }
+        return try await search(range.partition, bounds) { $0.offset < end && $0.totals.latest < timestamp }
+          .offset
+      }
+    }
+  }
+
+  private static func started() throws(LogError) -> EventLoop {
+    do { return try loop.get() } catch { throw .remote("starting a thread for Kafka failed: \(error)") }
+  }
+
+  private func block<Output: Sendable>(_ work: @escaping @Sendable () async throws(LogError) -> Output)
+    throws(LogError) -> Output
+  {
+    let (outcome, done) = (LockedValue<Result<Output, LogError>>(.failure(.cancelled)), ThreadSemaphore())
+    try Self.started().spawn {
+      defer { done.signal() }
+      do throws(LogError) {
+        let output = try await work()
+        outcome.withLock { $0 = .success(output) }
+      } catch {
+        outcome.withLock { $0 = .failure(error) }
+      }
+    }
+    done.wait()
+    return try outcome.withLock { $0 }.get()
+  }
+
+  private func withBounds<Output: Sendable>(
+    of range: RemoteRange, _ body: @escaping @Sendable (PartitionBounds, EventLoop) async throws -> Output
+  ) async throws(LogError) -> Output {
+    let (loop, id) = (try Self.started(), range.partition)
+    do {
+      return try await loop.run { [self] () async throws -> Output in
+        try await turns.acquire()
+        defer { turns.release() }
+        let topicID = try await loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
+          try range.topicID()
+        }
+        if let known = bounds.withLock({ $0[id] }), known.topicID == topicID,
+          known.end >= range.offsets.upperBound
+        {
+          do { return try await body(known, loop) } catch let error as KafkaClientError {
+            // Newer bounds tell a deletion by the leader from a loss.
+            guard error.isOffsetOutOfRange else { throw error }
+          }
+        }
+        let all = try await kafka().withLeaderTopic { $0.bounds }
+        bounds.withLock { $0 = all }
+        guard let found = all[id], found.topicID == topicID, found.end >= range.offsets.upperBound else {
+          throw ReplicationError("the cluster does not have them; check event_log.kafka")
+        }
+        return try await body(found, loop)
+      }
+    } catch {
+      if Task.isCancelled { throw .cancelled }
+      throw error as? LogError
+        ?? .remote(
+          "reading the records of \(id) from offset \(range.offsets.lowerBound) on from the Kafka cluster failed: \(error)"
+        )
+    }
+  }
+
+  private func kafka() throws -> KafkaLog {
+    let kafka = try client ?? KafkaLog(configuration)
+    client = kafka
+    return kafka
+  }
+
+  // MARK: Reading
+
+  private func read(_ range: RemoteRange, _ bounds: PartitionBounds, on loop: EventLoop) async throws
+    -> [RecordBatch]
+  {
+    let (start, end) = (range.offsets.lowerBound, range.offsets.upperBound)
+    guard start >= bounds.first else {
+      throw LogError.offsetOutOfRange(
+        range.partition, requested: LogOffset(start), first: LogOffset(bounds.first),
+        end: LogOffset(bounds.end))
+    }
+    var cursor = try await cursor(at: start, of: range.partition, bounds)
+    if cursor.consumer == nil { cursor.machine.needsSeek = true }
+    let consumer = try cursor.consumer ?? spareConsumer()
+    let recordBytes = max(1, Int(bounds.totals.bytes / max(1, bounds.end)))
+    var (batches, bytes, since) = ([RecordBatch](), 0, time.monotonic)
+    do {
+      while cursor.machine.end < end && bytes < Self.readBytes {
+        try Task.checkCancellation()
+        let position = cursor.machine.position
+        try await kafka().advance(
+          &cursor.machine, bounds, with: consumer, records: min(4096, 1 + Self.readBytes / recordBytes))
+        let taken = try cursor.machine.takeBatches(before: end)
+        batches += taken
+        bytes += taken.reduce(0) { $0 + $1.bytes.count }
+        if cursor.machine.position != position { since = time.monotonic }
+        if time.monotonic.since(since) > Self.patience {
+          throw ReplicationError("no broker has sent any for \(Self.patience.components.seconds) s")
+        }
+      }
+    } catch {
+      await consumer.close()
+      throw error
+    }
+    (cursor.consumer, cursor.used) = (consumer, time.monotonic)
+    cursors.append(cursor)
+    if !exchange(&isExpiring, with: true) { loop.spawn { await self.expireCursors(on: loop) } }
+    if cursors.count > Self.cursorsMaximum { await cursors.removeFirst().consumer?.close() }
+    return batches
+  }
+
+  private func cursor(at offset: Int64, of id: PartitionID, _ bounds: PartitionBounds) async throws -> Cursor
+  {
+    if let index = cursors.lastIndex(where: {
+      $0.machine.end == offset && $0.machine.partition == id && $0.machine.topicID == bounds.topicID
+    }) {
+      return cursors.remove(at: index)
+    }
+    var position: Int64?
+    if offset > bounds.first && bounds.end - offset > Self.nearEnd {
+      position = try await search(id, bounds) { $0.offset < offset }.kafka
+    }
+    return Cursor(machine: .reading(id, from: offset, at: position, bounds), used: time.monotonic)
+  }
+
+  private func spareConsumer() throws -> KafkaConsumer {
+    let idle = cursors.indices.filter { cursors[$0].consumer != nil }
+    if idle.count >= Self.consumersMaximum, let consumer = cursors[idle[0]].consumer.take() {
+      return consumer
+    }
+    return try kafka().consumer()
+  }
+
+  private func expireCursors(on loop: EventLoop) async {
+    defer { isExpiring = false }
+    while let due = cursors.first?.used.advanced(by: Self.idleTime) {
+      if due <= time.monotonic {
+        await cursors.removeFirst().consumer?.close()
+      } else {
+        do { try await loop.sleep(until: due) } catch { return }
+      }
+    }
+  }
+
+  // MARK: Searching
+
+  /// The place behind the records that are too early, in both logs. Earlier probes make a repeated search free.
+  func search(
+    _ id: PartitionID, _ bounds: PartitionBounds, isEarly: @escaping @Sendable (StampSearch.Probe) -> Bool
+  )
+    async throws -> (kafka: Int64, offset: Int64)
+  {
+    try await Self.started().run { [self] () async throws -> (kafka: Int64, offset: Int64) in
+      let (key, kafka) = (Key(topicID: bounds.topicID, index: id.index), try kafka())
+      var search = StampSearch(bounds, isEarly: isEarly)
+      for probe in probes[key] ?? [] { search.take(probe) }
+      if search.next == nil { return search.place }
+      search.floor = try await kafka.extent(of: id).first
+      let consumer = try kafka.consumer(prefetches: false)
+      return try await withCleanup {
+        while let middle = search.next {
+          guard let probe = try await kafka.probe(id, at: middle, bounds, with: consumer) else {
+            search.noteNoEarlyRecord(from: middle)
+            continue
+          }
+          search.take(probe)
+          if probes.count > Self.probesMaximum { probes = [:] }
+          probes[key] = probes[key, default: []].suffix(Self.probesMaximum) + [probe]
+        }
+        return search.place
+      } cleanup: {
+        await consumer.close()
+      }
+    }
+  }
+
+  /// Applies retention to the records before the leader's local starts. `KafkaTerm` then deletes those records in Kafka.
+  func expire(in log: EventLog, _ all: [PartitionID: PartitionBounds]) async throws {
+    var failure: (any Error)?
+    for (id, bounds) in all {
+      guard let partition = log.partition(id, ofTopic: bounds.topicID),
+        let limits = log.remoteRetention(of: partition)
+      else { continue }
+      do {
+        let (time, excess) = (limits.time ?? Int64.min, bounds.totals.bytes - Int64(limits.bytes ?? Int.max))
+        let first = try await search(id, bounds) {
+          $0.offset < limits.needed && ($0.totals.latest < time || $0.totals.bytes <= excess)
+        }.offset
+        // A backup may have begun during the search, or the limits may have been raised.
+        guard let now = log.remoteRetention(of: partition), first > partition.extent().first.value,
+          first <= now.needed,
+          now.bytes == limits.bytes, now.time ?? .min >= time
+        else { continue }
+        try await partition.setRemoteStart(first)
+      } catch {
+        failure = ReplicationError("\(id): \(error)")
+      }
+    }
+    if let failure { throw failure }
+  }
+}
+
+extension KafkaLog {
+  fileprivate func probe(
+    _ id: PartitionID, at offset: Int64, _ bounds: PartitionBounds, with consumer: KafkaConsumer
+  )
+    async throws -> StampSearch.Probe?
+  {
+    var found: StampSearch.Probe?
+    try await read(id, offset..<bounds.kafkaEnd, with: consumer) { stored in
+      guard let stamp = RecordStamp(of: stored.record), stamp.topicID == bounds.topicID else { return true }
+      found = StampSearch.Probe(kafka: offset...stored.offset, offset: stamp.offset, totals: stamp.totals)
+      return false
+    }
+    return found
+  }
+}

@@ -1,0 +1,45 @@
+/// The sums over all batches of a partition up to some batch. They never fall, so a bisection can find any value.
+struct RunningTotals: Hashable, Sendable {
+  var bytes: Int64 = 0
+  /// The latest timestamp, in milliseconds since 1970.
+  var latest: Int64 = 0
+}
+
+/// Finds by bisection the place in Kafka at which the records of a partition stop being too early. It does no I/O.
+struct StampSearch {
+  /// The first record of the log at or after a Kafka offset.
+  struct Probe {
+    /// From the offset that was asked for to the offset of the record.
+    let kafka: ClosedRange<Int64>
+    let offset: Int64
+    let totals: RunningTotals
+  }
+
+  /// The place behind the last record that is known to be too early. So a reader from there meets any loss of records.
+  private(set) var place: (kafka: Int64, offset: Int64)
+  /// The first offset of the brokers, which compaction may have moved.
+  var floor: Int64 = 0
+  private var high: Int64
+  private let isEarly: (Probe) -> Bool
+
+  init(_ bounds: PartitionBounds, isEarly: @escaping (Probe) -> Bool) {
+    (place, high, self.isEarly) = ((bounds.kafkaFirst, bounds.first), bounds.kafkaEnd, isEarly)
+  }
+
+  /// The Kafka offset to probe; nil when `place` is found.
+  var next: Int64? {
+    let low = max(place.kafka, floor)
+    return low < high ? low + (high - low) / 2 : nil
+  }
+
+  /// Takes any probe of the partition, also that of an earlier search.
+  mutating func take(_ probe: Probe) {
+    if !isEarly(probe) {
+      noteNoEarlyRecord(from: probe.kafka.lowerBound)
+    } else if probe.kafka.upperBound >= place.kafka {
+      place = (probe.kafka.upperBound + 1, probe.offset + 1)
+    }
+  }
+
+  mutating func noteNoEarlyRecord(from kafkaOffset: Int64) { high = min(high, kafkaOffset) }
+}
