@@ -282,6 +282,8 @@ let programs: [Target] = [
       .unsafeFlags(["-static-stdlib"] + (isQuick ? ["-use-ld=lld"] : []), .when(configuration: .release)),
       // Nothing looks up the program's 100,000 symbols, but each start would read them all.
       .unsafeFlags(["-Xlinker", "--no-export-dynamic"], .when(configuration: .release)),
+      // The packages have librdkafka there.
+      .unsafeFlags(["-Xlinker", "-rpath", "-Xlinker", "$ORIGIN/../lib/varve"]),
     ]),
   .executableTarget(
     name: "protoc-gen-varve", dependencies: ["Protobuf"], path: "Sources/Program/protoc-gen-varve",

@@ -59,8 +59,10 @@ def assert_hidden(secrets, containers):
 def test_image(image, folder, hosts):
     size = int(run(["du", "--summarize", "--bytes", image.root]).stdout.split()[0])
     print(f"the image has {size / 1e6:.0f} MB")
-    assert size < 200_000_000
+    assert size < 210_000_000
     assert image.settings["Labels"]["org.opencontainers.image.revision"] == "abc"
+    found = {str(path.relative_to(image.root)) for path in (image.root / "usr").rglob("librdkafka*")}
+    assert found == {"usr/lib/varve/librdkafka.so.1", "usr/share/varve/librdkafka-licenses.txt"}
     data = image.root / "var/lib/varve"
     assert (data.stat().st_uid, data.stat().st_gid, data.stat().st_mode & 0o777) == (USER, 0, 0o770)
     assert list(data.iterdir()) == []

@@ -165,6 +165,7 @@ def test_tarball(boot, dist, bare_debian):
     machine.run(guide("install.md", "The tarball")[0])
     machine.run("varve health --ready")
     assert machine.property("User") == "varve"
+    assert "/lib/varve/librdkafka.so.1" in machine.run("ldd /usr/local/bin/varve").stdout
 
 
 def test_three_nodes_are_installed_upgraded_repaired_and_restored_by_the_guides(boot, package, next_package, folder):
