@@ -31,7 +31,8 @@ struct OutboundPartition: Sendable {
     self.partition = partition
     key = bridge.key(of: partition.id)
     conversion = OutboundConversion(
-      partition: partition.id, targetTopic: bridge.configuration.topics.target(of: topic.name.text),
+      partition: partition.id, events: CloudEventSource(partition.id, topicID: topic.id),
+      targetTopic: bridge.configuration.topics.target(of: topic.name.text),
       localID: bridge.clusters.localID, targetID: bridge.clusters.remoteID)
     id = BridgeProgress.Partition(topic: topic.name.text, index: partition.id.index)
     logger = bridge.logger.with(["partition": .describing(partition.id)])

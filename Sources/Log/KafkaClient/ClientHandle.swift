@@ -40,7 +40,8 @@ final class ClientHandle: Sendable {
       throw KafkaClientError(RD_KAFKA_RESP_ERR__CRIT_SYS_RESOURCE, "starting a thread failed: \(error)")
     }
     let configuration = try settings.with(password.map { [("sasl.password", $0)] } ?? []).configuration()
-    context = ClientContext(logger: settings.logger, deliveries: deliveries)
+    context = ClientContext(
+      logger: settings.logger, deliveries: deliveries, access: AccessDiagnosis(settings, isMember: isMember))
     // The context outlives the client: `close` destroys the client, and the handle holds the context.
     rd_kafka_conf_set_opaque(configuration, Unmanaged.passUnretained(context).toOpaque())
     rd_kafka_conf_set_log_cb(configuration) { client, level, facility, text in
@@ -75,7 +76,7 @@ final class ClientHandle: Sendable {
   func perform<Output: Sendable>(
     _ work: @escaping @Sendable (OpaquePointer) throws(KafkaClientError) -> Output
   ) async throws(KafkaClientError) -> Output {
-    let (client, account, applied) = (client, account, appliedPassword)
+    let (client, account, applied, access) = (client, account, appliedPassword, context.access)
     return try await pool.perform(whenFull: .wait, refusal: { KafkaClientError($0) }) {
       () throws(KafkaClientError) in
       if let account, case let password = account.password.reveal(),
@@ -85,7 +86,7 @@ final class ClientHandle: Sendable {
       {
         throw error
       }
-      return try work(client.value)
+      do throws(KafkaClientError) { return try work(client.value) } catch { throw access.explaining(error) }
     }
   }
 
@@ -103,7 +104,7 @@ final class ClientHandle: Sendable {
       do { return try await perform(work) } catch { failure = error }
       let isRepeated = failure.isLeaderUnavailable && time.monotonic < end
       _ = try await perform { Self.refreshMetadata(of: topic, $0) }
-      guard isRepeated else { throw failure }
+      guard isRepeated else { throw failure.needing("Describe", on: [topic]) }
       do { try await time.sleep(for: Self.retryDelay) } catch {
         throw KafkaClientError(PoolError.cancelled)
       }
@@ -208,8 +209,10 @@ final class ClientContext: Sendable {
 
   let logger: Logger
   let deliveries: DeliveryReports?
+  let access: AccessDiagnosis
 
-  init(logger: Logger, deliveries: DeliveryReports?) {
+  init(logger: Logger, deliveries: DeliveryReports?, access: AccessDiagnosis) {
+    self.access = access
     self.logger = logger
     self.deliveries = deliveries
   }
@@ -220,7 +223,7 @@ final class ClientContext: Sendable {
 
   /// - Parameter level: as of syslog.
   func log(level: Int, facility: String, _ text: String) {
-    let fields: LoggingFields = ["event": .string(facility), "cause": .string(text)]
+    let fields: LoggingFields = ["event": .string(facility), "cause": .string(access.note(text))]
     switch level {
     case ...3 where !Self.transactionFacilities.contains(facility):
       logger.warning("Kafka client error", fields)

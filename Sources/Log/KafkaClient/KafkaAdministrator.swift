@@ -90,7 +90,7 @@ public final class KafkaAdministrator: Sendable {
   public func createTopic(
     _ name: String, partitions: Int, replicas: Int? = nil, settings: [(name: String, value: String)]
   ) async throws(KafkaClientError) {
-    try await request { client, queue throws(KafkaClientError) in
+    try await request(needing: "Create", on: name) { client, queue throws(KafkaClientError) in
       var (topic, text) = withErrorText {
         rd_kafka_NewTopic_new(name, Int32(partitions), Int32(replicas ?? -1), $0, $1)
       }
@@ -108,7 +108,7 @@ public final class KafkaAdministrator: Sendable {
 
   /// Grows a topic to a number of partitions.
   public func createPartitions(of topic: String, count: Int) async throws(KafkaClientError) {
-    try await request { client, queue throws(KafkaClientError) in
+    try await request(needing: "Alter", on: topic) { client, queue throws(KafkaClientError) in
       var (partitions, text) = withErrorText { rd_kafka_NewPartitions_new(topic, count, $0, $1) }
       guard partitions != nil else {
         throw KafkaClientError(RD_KAFKA_RESP_ERR__INVALID_ARG, text)
@@ -123,7 +123,7 @@ public final class KafkaAdministrator: Sendable {
 
   /// Deletes the records of a partition before an offset.
   public func deleteRecords(before position: KafkaPosition) async throws(KafkaClientError) {
-    try await request { client, queue in
+    try await request(needing: "Delete", on: position.topic) { client, queue in
       let list = [position].list
       defer { rd_kafka_topic_partition_list_destroy(list) }
       var deletion = rd_kafka_DeleteRecords_new(list)
@@ -137,7 +137,7 @@ public final class KafkaAdministrator: Sendable {
 
   public func settings(of topic: String) async throws(KafkaClientError) -> [String: TopicSetting] {
     let found = LockedValue<[String: TopicSetting]>([:])
-    try await request { client, queue in
+    try await request(needing: "DescribeConfigs", on: topic) { client, queue in
       var resource = rd_kafka_ConfigResource_new(RD_KAFKA_RESOURCE_TOPIC, topic)
       defer { rd_kafka_ConfigResource_destroy(resource) }
       rd_kafka_DescribeConfigs(client, &resource, 1, nil, queue)
@@ -169,7 +169,7 @@ public final class KafkaAdministrator: Sendable {
     }
     settings.merge(changes) { $1 }
     let complete = settings
-    try await request { client, queue in
+    try await request(needing: "AlterConfigs", on: topic) { client, queue in
       var resource = rd_kafka_ConfigResource_new(RD_KAFKA_RESOURCE_TOPIC, topic)
       defer { rd_kafka_ConfigResource_destroy(resource) }
       for (name, value) in complete { rd_kafka_ConfigResource_set_config(resource, name, value) }
@@ -184,6 +184,7 @@ public final class KafkaAdministrator: Sendable {
 
   /// Sends a request and waits for its result.
   private func request(
+    needing right: String, on topic: String,
     _ send: @escaping @Sendable (OpaquePointer, OpaquePointer) throws(KafkaClientError) -> Void,
     result: @escaping @Sendable (OpaquePointer) -> KafkaClientError?
   ) async throws(KafkaClientError) {
@@ -199,8 +200,9 @@ public final class KafkaAdministrator: Sendable {
       let code = rd_kafka_event_error(event)
       if code != RD_KAFKA_RESP_ERR_NO_ERROR {
         throw KafkaClientError(code, rd_kafka_event_error_string(event).map { String(cString: $0) })
+          .needing(right, on: [topic])
       }
-      if let failure = result(event) { throw failure }
+      if let failure = result(event) { throw failure.needing(right, on: [topic]) }
     }
   }
 

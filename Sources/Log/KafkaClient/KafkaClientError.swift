@@ -7,7 +7,7 @@ public struct KafkaClientError: Error, Hashable, Sendable {
   public let code: Int
   /// For example `MSG_SIZE_TOO_LARGE`; errors of the client begin with an underscore.
   public let name: String
-  public let message: String
+  public internal(set) var message: String
   /// The same call may succeed later.
   public var isRetriable = false
   /// The transaction was aborted, or must be.

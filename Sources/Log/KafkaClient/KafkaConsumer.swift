@@ -104,7 +104,7 @@ public final class KafkaConsumer: Sendable {
     if content.err == RD_KAFKA_RESP_ERR__PARTITION_EOF {
       return .end(KafkaPosition(topic: name, partition: Int(content.partition), offset: content.offset))
     }
-    return .failed(topic: name, partition: Int(content.partition), error)
+    return .failed(topic: name, partition: Int(content.partition), error.needing("Read", on: [name]))
   }
 
   /// The first offset of a partition, and the end of its committed records.

@@ -64,7 +64,7 @@ public final class KafkaProducer: Sendable {
   ) async throws(KafkaClientError) -> [Int64] {
     try await handle.lookUp(Set(messages.lazy.map(\.topic)))
     let isOpen = hasOpenTransaction.withLock { exchange(&$0, with: false) }
-    return try await deliver { [deliveries] client throws(KafkaClientError) in
+    return try await deliver(messages) { [deliveries] client throws(KafkaClientError) in
       if !isOpen { try Self.begin(client) }
       do throws(KafkaClientError) {
         try Self.send(messages, with: client, deliveries)
@@ -93,7 +93,7 @@ public final class KafkaProducer: Sendable {
   /// Sends messages, and waits for their delivery. A producer with a transactional ID must have begun a transaction.
   public func send(_ messages: [KafkaMessage]) async throws(KafkaClientError) {
     try await handle.lookUp(Set(messages.lazy.map(\.topic)))
-    _ = try await deliver { [deliveries] client throws(KafkaClientError) in
+    _ = try await deliver(messages) { [deliveries] client throws(KafkaClientError) in
       try Self.send(messages, with: client, deliveries)
       try Self.flush(client, deliveries)
       if let failure = deliveries.failure { throw failure }
@@ -103,7 +103,9 @@ public final class KafkaProducer: Sendable {
   }
 
   /// Runs `work` on the client's thread, and returns the offsets of the messages that it has sent.
-  private func deliver(_ work: @escaping @Sendable (OpaquePointer) throws(KafkaClientError) -> Void)
+  private func deliver(
+    _ messages: [KafkaMessage], _ work: @escaping @Sendable (OpaquePointer) throws(KafkaClientError) -> Void
+  )
     async throws(KafkaClientError) -> [Int64]
   {
     let deliveries = deliveries
@@ -118,7 +120,9 @@ public final class KafkaProducer: Sendable {
     } onCancel: {
       deliveries.cancel()
     }
-    return try outcome.get()
+    do { return try outcome.get() } catch {
+      throw error.needing("Write", on: Set(messages.lazy.map(\.topic)))
+    }
   }
 
   /// Ends the producer. An open transaction is aborted by the cluster.

@@ -184,6 +184,8 @@ package final class KafkaFollower: @unchecked Sendable {
     case .end(let end):
       if let id = partition(end.topic, end.partition) { readers[id]?.machine.noteEnd(end.offset) }
     case .failed(let topic, let index, let error):
+      // The client reports a missing right only once.
+      if error.isDenied { throw error }
       // After any other error the client goes on trying.
       obstacle = "reading \(topic) from the Kafka cluster failed: \(error)"
       guard error.isOffsetOutOfRange else { return }

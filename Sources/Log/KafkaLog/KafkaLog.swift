@@ -26,14 +26,27 @@ public final class KafkaLog: Sendable {
   /// Kafka keeps such names for itself, so they get a prefix.
   private static let internalPrefix = "__"
   private static let nameBytesMaximum = 249
+  /// The `max.message.bytes` of all topics. Many clusters allow no more.
+  private static let messageBytesMaximum = 1_000_000
+  /// It has space for a part with its stamp, and leaves space for records that compression makes longer.
+  private static let batchBytesMaximum = (RecordSplitter.partBytes + messageBytesMaximum) / 2
+  /// A client looks for a partition's new leader only when it has given up on the frozen one, by default after a minute.
+  private static let clientDefaults = [
+    (name: "socket.timeout.ms", value: "5000"), ("socket.connection.setup.timeout.ms", "5000"),
+    // A response has to arrive within that time.
+    ("fetch.max.bytes", "8000000"),
+  ]
 
   let configuration: Configuration
   let administrator: KafkaAdministrator
 
   /// Contacts no broker, and so fails only for its settings.
   public init(_ configuration: Configuration) throws(KafkaClientError) {
-    self.configuration = configuration
+    // The administrator keeps the long timeout, since changes of topics may be slow and are not repeated.
     administrator = try KafkaAdministrator(configuration.client)
+    var configuration = configuration
+    configuration.client.properties.insert(contentsOf: Self.clientDefaults, at: 0)
+    self.configuration = configuration
   }
 
   public func close() async { await administrator.close() }
@@ -64,7 +77,7 @@ public final class KafkaLog: Sendable {
   func fence(_ topic: String) async throws(KafkaClientError) -> KafkaProducer {
     let producer = try KafkaProducer(
       configuration.client, transactionalID: "varve.\(topic).0",
-      messageBytesMaximum: RecordLimits.batchBytesMaximum, timeout: Self.transactionTimeout)
+      messageBytesMaximum: Self.batchBytesMaximum, timeout: Self.transactionTimeout)
     do { try await producer.fence(within: .seconds(10)) } catch {
       await producer.close()
       throw error
@@ -95,8 +108,7 @@ public final class KafkaLog: Sendable {
     (settings.retentionAge, settings.retentionBytes) = (nil, nil)
     settings.cleanup = own.cleanup.compacts ? .compactDelete : .delete
     settings.tombstoneRetention = max(own.tombstoneRetention, tombstoneRetention(of: topic))
-    // The producer fills batches of up to 1 MB whatever the topic allows, and adds the stamps.
-    settings.batchBytesMaximum = max(own.batchBytesMaximum, own.recordBytesMaximum, 1 << 20) + (64 << 10)
+    settings.batchBytesMaximum = messageBytesMaximum
     // Deleted records leave a broker's disk only with their segment.
     settings.segmentAge = min(own.segmentAge, .seconds(86_400))
     return settings
@@ -107,7 +119,7 @@ public final class KafkaLog: Sendable {
     (settings.cleanup, settings.segmentAge) = (.compact, .seconds(600))
     // A reader that is sent to an offset must find every change before it, not a later one in its place.
     (settings.compactionLag, settings.tombstoneRetention) = (.seconds(300), .seconds(600))
-    settings.batchBytesMaximum = 1 << 20
+    settings.batchBytesMaximum = Self.messageBytesMaximum
     if try await listing(of: leaderTopic) == nil { try await create(leaderTopic, settings) }
     try await configure(leaderTopic, settings)
   }
@@ -173,14 +185,6 @@ public final class KafkaLog: Sendable {
   /// Gives an existing topic the settings that the log depends on.
   func configure(_ topic: TopicName, _ settings: TopicSettings) async throws {
     try await configure(name(of: topic), Self.settings(of: topic, settings))
-  }
-
-  /// Raises Kafka's limit for a record that exceeds that of its topic, as an imported one may.
-  func admit(recordOf bytes: Int, to partition: Partition) async throws {
-    var settings = partition.settings
-    guard bytes > Self.settings(of: partition.id.topic, settings).batchBytesMaximum - 1024 else { return }
-    settings.recordBytesMaximum = bytes
-    try await configure(partition.id.topic, settings)
   }
 
   /// The offsets that a partition has in Kafka, those of open transactions included.

@@ -156,7 +156,7 @@ final class KafkaWriter: @unchecked Sendable {
       cursor = FollowerCursor(partition, at: before.end, purgedEnd: partition.progress.purgedEnd)
       cursors[partition.id] = cursor
     }
-    var (export, bytes) = (PartitionExport(before), 0)
+    var (export, bytes) = (PartitionExport(before, of: partition.id), 0)
     if var update = try await cursor?.next() {
       let (epochs, now) = (partition.progress.epochs, time.wall.milliseconds)
       while !update.batches.isEmpty {
@@ -166,9 +166,9 @@ final class KafkaWriter: @unchecked Sendable {
           epoch: epochs.epoch(before: header.nextOffset), startsSegment: update.segmentBase.take() != nil,
           isHidden: header.attributes.isControl || partition.isAborted(header), now: now)
       }
-      let sizes = export.records.map { RecordEncoding.byteCount($0, timestampDelta: 0, offsetDelta: 0) }
-      bytes = sizes.reduce(0, +)
-      if let largest = sizes.max() { try await kafka.admit(recordOf: largest, to: partition) }
+      bytes = export.records.reduce(0) {
+        $0 + RecordEncoding.byteCount($1, timestampDelta: 0, offsetDelta: 0)
+      }
     }
     var after = export.bounds
     after.deletedBefore = max(after.deletedBefore, partition.progress.deletedBefore)

@@ -23,7 +23,7 @@ let kafkaLogFuzz = FuzzTarget(name: "kafka-log") { bytes in
   }
 }
 
-/// Each stamp follows its length.
+/// Each stamp follows its length. The bytes behind a stamp are also the value of its record.
 private func readStamps(_ bytes: ByteBuffer) throws {
   let bounds = PartitionBounds(topicID: .zero, end: 100, kafkaEnd: 100, sparseEnd: .max)
   let empty = ReplicaProgress(end: 0, highWatermark: 0, epochs: LeaderEpochCheckpoint())
@@ -35,7 +35,7 @@ private func readStamps(_ bytes: ByteBuffer) throws {
   while let count = [UInt8](rest.split(min(1, rest.count))).first {
     let header = RecordHeader(key: RecordStamp.headerKey, value: rest.split(min(Int(count), rest.count)))
     try reader.take(
-      StoredRecord(offset: reader.position, timestamp: 1, record: Record(value: nil, headers: [header])),
+      StoredRecord(offset: reader.position, timestamp: 1, record: Record(value: rest, headers: [header])),
       bounds)
   }
   var end: Int64 = 0

@@ -422,10 +422,9 @@ import Testing
       try await fixture.run(fixture.bridge(.out, ["files"]))
       let output = try InteropProgram.python(Self.cloudEvents, [fixture.broker.address, "files"], input: "")
       let lines = output.split(separator: "\n").map(String.init)
-      let id = try #require(try await fixture.remoteRecords("files")[0].record.header(BridgeNames.origin))
       #expect(
         lines == [
-          "files/0/0 varve:\(id) varve.volumes.VolumeAdded.v1 2023-11-14T22:13:20.123000+00:00 /a "
+          "files/0/0 varve:\(topic.id) varve.volumes.VolumeAdded.v1 2023-11-14T22:13:20.123000+00:00 /a "
             + "application/protobuf 08ff",
           "7 /x t {'a': 1}",
         ])

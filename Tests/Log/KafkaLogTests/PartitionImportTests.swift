@@ -27,7 +27,7 @@ import Testing
   private func export(_ batches: [RecordBatch], hidden: Set<Int> = []) throws -> (
     [StoredRecord], PartitionBounds
   ) {
-    var export = PartitionExport(PartitionBounds(topicID: Self.topic))
+    var export = PartitionExport(PartitionBounds(topicID: Self.topic), of: id)
     for (index, batch) in batches.enumerated() {
       try export.add(batch, epoch: 3, startsSegment: index == 1, isHidden: hidden.contains(index), now: 1000)
     }
@@ -81,6 +81,49 @@ import Testing
       record, needsKey: true)
     #expect(sent.key != nil && sent.headers.map(\.key) == [RecordStamp.headerKey])
     #expect(RecordStamp(of: sent)?.original(of: sent) == record)
+  }
+
+  private func batches(of records: [Record]) throws -> [RecordBatch] {
+    try zip(Int64(0)..., records).map { offset, record in
+      try RecordBatch(
+        read: [StoredRecord(offset: offset, timestamp: 1, record: record)], covering: offset..<offset + 1,
+        leaderEpoch: 3)
+    }
+  }
+
+  private func bytes(parts: Int) -> ByteBuffer {
+    var bytes = ByteBuffer()
+    for part in 0..<parts { bytes.append(repeating: UInt8(part), count: RecordSplitter.partBytes) }
+    return bytes
+  }
+
+  @Test(arguments: 0..<5) func largeRecordsAreSplitAndReturnFromAnyOffset(start: Int) throws {
+    let (long, header) = (bytes(parts: 2), RecordHeader(key: "ce_type", value: ByteBuffer("type")))
+    let batches = try batches(of: [
+      Record(key: long, value: nil), Record(key: bytes(parts: 1), value: ByteBuffer()),
+      Record(value: nil, headers: [RecordHeader(key: "long", value: long)]),
+      Record(value: nil, headers: [header]),
+      // The first guess of a reader is in the middle of these parts.
+      Record(key: ByteBuffer("key"), value: bytes(parts: 12), headers: [header]),
+    ])
+    let (records, bounds) = try export(batches)
+    let sizes = records.map { RecordEncoding.byteCount($0.record, timestampDelta: 0, offsetDelta: 0) }
+    #expect(sizes.allSatisfy { $0 < RecordSplitter.partBytes + 1000 })
+    let copies = try read(records, bounds, from: local(end: Int64(start))).batches
+    let areEqual = copies.map(\.batch.bytes) == batches[start...].map(\.bytes)
+    #expect(areEqual)
+  }
+
+  @Test(arguments: 0..<4) func aRecordThatLacksAPartIsLostOrCompacted(lost: Int) throws {
+    var (records, bounds) = try export(
+      batches(of: [Record(value: bytes(parts: 2)), Record(value: bytes(parts: 2))]))
+    records.remove(at: lost)
+    #expect(throws: ReplicationError("the Kafka cluster has lost the records of orders-0 from offset 0 to 0"))
+    {
+      try read(records, bounds)
+    }
+    bounds.sparseEnd = .max
+    #expect(try read(records, bounds).batches.flatMap { try $0.batch.records().map(\.offset) } == [1])
   }
 
   @Test func hiddenBatchesLeaveNoGapButThoseOfARepairStay() throws {

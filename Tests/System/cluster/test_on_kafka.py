@@ -115,7 +115,7 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
         chaos += [f"--seconds={8 if long else 1}", f"--stripe={STRIPE}", f"--state={folder}/journal"]
 
         faults = list(itertools.product([restart_in_turn, kill_leader, kill_all], [brokers, nodes]))
-        # librdkafka waits a minute for a frozen broker before it turns to another one.
+        # librdkafka waits some seconds for a frozen broker before it turns to another one.
         faults += [(pause_leader if long else pause_leader_until_replaced, brokers), (pause_leader, nodes)]
         faults += [(cut_leader_off_kafka, nodes), (lose_leaders_log, nodes)]
         with History([f"{node.host}:{GRPC_PORT}" for node in nodes.nodes], 0.02 if long else 0.15) as history, applications:

@@ -1,17 +1,22 @@
-"""A node with a Kafka port, and librdkafka's clients for it."""
+"""A node with a Kafka port or a broker of Apache Kafka, and librdkafka's clients for them."""
 
 import json
+import os
+import signal
+import subprocess
+import sys
 
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewTopic
 
-from ..harness import PATIENCE, Node, free_port
+from ..harness import PATIENCE, ROOT, Node, Process, free_port, run
+
+KAFKA_HOME = os.environ.get("KAFKA_HOME")
+OWN_SETTING = ConfigSource.DYNAMIC_TOPIC_CONFIG.value
 
 
-class Broker(Node):
-    def __init__(self, folder, settings=None):
-        self.address = f"127.0.0.1:{free_port()}"
-        super().__init__(folder, {"kafka.listen": self.address} | (settings or {}))
+class Clients:
+    """Requests to the broker at `self.address`."""
 
     def administer(self, call, request):
         """Makes a call with one request, and returns its result. A client that outlived the call would go on connecting."""
@@ -26,7 +31,7 @@ class Broker(Node):
         return self.administer(AdminClient.describe_configs, ConfigResource(kind, name))
 
     def own_settings(self, topic):
-        return {name: entry.value for name, entry in self.describe(topic).items() if not entry.is_default}
+        return {name: entry.value for name, entry in self.describe(topic).items() if entry.source == OWN_SETTING}
 
     def alter(self, topic, settings):
         """A value of None deletes a setting."""
@@ -43,6 +48,53 @@ class Broker(Node):
         assert producer.flush(PATIENCE) == 0
         return errors[0] and errors[0].code()
 
+
+class Broker(Node, Clients):
+    def __init__(self, folder, settings=None):
+        self.address = f"127.0.0.1:{free_port()}"
+        super().__init__(folder, {"kafka.listen": self.address} | (settings or {}))
+
     def settings_in_log(self):
         topics = map(json.loads, self.run("log", "topic", "list", "--json").stdout.splitlines())
         return {topic["topic"]: topic["settings"] for topic in topics}
+
+
+def strict_broker(folder, settings=None):
+    """A running broker whose partitions seem to have three replicas, the fault proxy before it, and the proxy's address."""
+    port = free_port()
+    kafka = Broker(folder / "kafka", {"kafka.advertise": f"127.0.0.1:{port}"} | (settings or {}))
+    script = ROOT / "Tests/System/clients/kafka_fault_proxy.py"
+    target = kafka.address.partition(":")[2]
+    proxy = Process([sys.executable, script, port, target, 3], folder / "proxy.log", stdin=subprocess.PIPE, bufsize=0)
+    proxy.wait_until("the proxy to listen", lambda: "listening" in proxy.output())
+    return kafka.start(), proxy, f"127.0.0.1:{port}"
+
+
+class ApacheKafka(Clients):
+    """A broker of the release in KAFKA_HOME, which is also its own controller."""
+
+    JAVA = ("java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{KAFKA_HOME}/libs/*")
+
+    def __init__(self, folder):
+        self.address, controller = (f"127.0.0.1:{free_port()}" for _ in range(2))
+        self.data, self.log, self.file = folder / "data", folder / "kafka.log", folder / "server.properties"
+        settings = {"node.id": 1, "process.roles": "broker,controller", "log.dirs": self.data}
+        settings |= {"listeners": f"PLAINTEXT://{self.address},CONTROLLER://{controller}"}
+        settings |= {"controller.listener.names": "CONTROLLER", "controller.quorum.voters": f"1@{controller}"}
+        settings |= {"auto.create.topics.enable": "false", "transaction.state.log.min.isr": 1}
+        for topic in ("offsets.topic", "transaction.state.log"):
+            settings |= {f"{topic}.replication.factor": 1, f"{topic}.num.partitions": 1}
+        folder.mkdir()
+        self.file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        run([*self.JAVA, "kafka.tools.StorageTool", "format", "-t", "dGhlLXRlc3RzLWJyb2tlcg", "-c", self.file])
+
+    def start(self):
+        self.process = Process([*self.JAVA, "kafka.Kafka", self.file], self.log)
+        self.process.wait_until("the broker", lambda: "broker 1 at" in run(["kcat", "-Lb", self.address], code=None).stdout)
+        return self
+
+    def stop(self):
+        self.process.stop(code=128 + signal.SIGTERM)
+
+    def kill(self):
+        self.process.kill()

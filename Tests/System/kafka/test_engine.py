@@ -1,11 +1,13 @@
-"""Nodes with `event_log.engine: kafka`. The Kafka port of another node is the cluster; a proxy gives it Apache Kafka's habits."""
+"""Nodes with `event_log.engine: kafka`. The Kafka port of another node is the cluster; a proxy gives it Apache Kafka's habits.
+
+With KAFKA_HOME, the tests without that proxy run on Apache Kafka.
+"""
 
 import asyncio
 import contextlib
 import json
+import os
 import shutil
-import subprocess
-import sys
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
@@ -17,12 +19,12 @@ from confluent_kafka.admin import AdminClient
 from ..clients import sync_client_peer as sync
 from ..cluster.history import TOPIC, History, LogClient
 from ..cluster.test_services import on_leader, succeed, values
-from ..harness import PATIENCE, ROOT, Cluster, Node, Process, free_port, wait
+from ..harness import PATIENCE, Cluster, Node, free_port, wait
 from ..harness.cluster import ETCD, secret_of
 from ..harness.ports import free_ports
 from ..harness.postgres import Postgres
 from ..sync.accounts import IdentityProvider
-from .broker import Broker
+from .broker import KAFKA_HOME, ApacheKafka, Broker, strict_broker
 
 ON_KAFKA = {"event_log.engine": "kafka"}
 BAD_DATA, CONFIGURATION_ERROR = 65, 78
@@ -30,7 +32,7 @@ BAD_DATA, CONFIGURATION_ERROR = 65, 78
 
 @pytest.fixture
 def kafka(folder):
-    return Broker(folder / "kafka").start()
+    return (ApacheKafka if KAFKA_HOME else Broker)(folder / "kafka").start()
 
 
 def node_of(address, folder, name="node", prefix="lake."):
@@ -101,6 +103,8 @@ def test_the_whole_log_moves_to_kafka_and_back_with_its_offsets(folder, kafka):
     assert "orders: 6 records copied" in command(node, "log", "migrate", "to-kafka")
     assert "has this log already" in command(node, "log", "migrate", "to-kafka")
     assert [message.value() for message in in_kafka(kafka, "lake.orders")] == [b"one", b"two"]
+    attributes = dict(in_kafka(kafka, "lake.cluster")[0].headers())
+    assert attributes["ce_id"] == b"cluster/0/0" and {"ce_specversion", "ce_source", "ce_time", "content-type"} < set(attributes)
     assert "set event_log.engine to kafka" in command(node, "serve", code=CONFIGURATION_ERROR)
     assert "only running nodes" in command(node, "cluster", "policy", "set", "/lost", code=69)
 
@@ -262,8 +266,12 @@ def test_names_of_a_log_with_an_overlapping_prefix_are_refused(folder, kafka):
     assert "that Kafka allows" in outer.run("log", "topic", "create", "x" * 248, code=None).stderr
 
 
-def test_imported_records_that_kafka_would_refuse_or_change_reach_the_other_nodes(folder, kafka):
-    odd = [{"key": None}, {"value": "x" * 20_000_000}, {"headers": [{"name": "a\0b", "value": "v"}]}]
+def test_imported_records_that_kafka_would_refuse_or_change_reach_the_other_nodes(folder, kafka, long):
+    odd = [
+        {"key": None},
+        {"value": os.urandom(10_000_000 if long else 3_000_000).hex()},
+        {"headers": [{"name": "a\0b", "value": "v"}]},
+    ]
     odd += [{"headers": [{"name": "a", "value": ""}] * 65_536}]
     lines = [{"varve_export": 1, "id": str(uuid.uuid4()), "topic": "odd", "partitions": 1, "exported_at": 1, "settings": {}}]
     for offset, fields in enumerate(odd):
@@ -276,6 +284,12 @@ def test_imported_records_that_kafka_would_refuse_or_change_reach_the_other_node
     other = start(node_of(kafka.address, folder, "other"))
     own, copy = (each.run("log", "export", "odd").stdout.splitlines()[1:-1] for each in (node, other))
     assert len(own) == len(odd) and own == copy and not node.settle().lines("stepping down")
+
+    # The next leader, too, removes the parts of a record that it replaces.
+    node.stop()
+    succeed(other, "log", "append", "odd", "small", "--key=1")
+    latest = {message.key(): message.value() for message in in_kafka(kafka, "lake.odd")}
+    assert latest[b"1"] == b"small" and sum(len(value or b"") for value in latest.values()) < 100
 
 
 def test_a_node_that_another_program_holds_up_names_the_topic_and_can_stop(folder, kafka):
@@ -341,14 +355,7 @@ def test_no_node_takes_over_without_the_records_that_a_restored_kafka_has_lost(f
 
 @pytest.fixture
 def proxied(folder):
-    """A cluster whose partitions seem to have three replicas, the proxy that makes it so, and its address."""
-    port = free_port()
-    kafka = Broker(folder / "kafka", {"kafka.advertise": f"127.0.0.1:{port}"})
-    script = ROOT / "Tests/System/clients/kafka_fault_proxy.py"
-    target = kafka.address.partition(":")[2]
-    proxy = Process([sys.executable, script, port, target, 3], folder / "proxy.log", stdin=subprocess.PIPE, bufsize=0)
-    proxy.wait_until("the proxy to listen", lambda: "listening" in proxy.output())
-    return kafka.start(), proxy, f"127.0.0.1:{port}"
+    return strict_broker(folder)
 
 
 def test_first_start_waits_for_all_brokers_to_learn_of_a_topic_and_requires_two_copies(folder, proxied):
@@ -414,7 +421,7 @@ FATAL += [["AddPartitionsToTxn 29"], ["AddPartitionsToTxn 47"], ["AddPartitionsT
 FATAL += [["EndTxn 90", f"InitProducerId {fault}"] for fault in (14, 90, "lost")]
 
 
-def test_errors_of_the_cluster_lose_nothing(folder, proxied):
+def test_errors_of_the_cluster_lose_nothing(folder, proxied, long):
     _, proxy, address = proxied
 
     def settings(node):
@@ -433,7 +440,7 @@ def test_errors_of_the_cluster_lose_nothing(folder, proxied):
             for fault in RETRIED:
                 inflict([fault])
             assert not any(node.lines("stepping down", cause="transaction in Kafka failed") for node in cluster.nodes)
-            for faults in FATAL:
+            for faults in FATAL if long else FATAL[::2]:
                 inflict(faults)
         cluster.settle()
         wait("equal records", lambda: len({str(records(node, TOPIC)) for node in cluster.nodes}) == 1)

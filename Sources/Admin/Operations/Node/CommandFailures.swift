@@ -43,7 +43,7 @@ extension CommandFailure {
     case let error as FileOperationError: self.init(.inputOutput, "\(error)")
     case let error as BlobError: self.init(.inputOutput, error.description)
     case let error as BridgeError: self.init(error)
-    case let error as KafkaClientError: self.init(BridgeError.kafka(error))
+    case let error as KafkaClientError: self.init(.unavailable, error.description)
     case let error as FileError: self.init(LogError.file(error))
     case let error as PoolError: self.init(LogError.notRun(error))
     case let error as ThreadError: self.init(LogError.thread(error))

@@ -38,6 +38,7 @@ struct PartitionBounds: Hashable, Sendable {
   var endsInGap = false
   var totals = RunningTotals()
   var producersEnd: Int64 = 0
+  var partCounts: [UInt32] = []
 
   /// True if Kafka compacts the topic, or once did.
   var isCompacted: Bool { sparseEnd == .max }
@@ -148,10 +149,12 @@ extension PartitionBounds {
       deletedBefore: message.deletedBefore, sparseEnd: message.sparseEnd, purgedEnd: message.purgedEnd,
       endsInGap: message.endsInGap,
       totals: RunningTotals(bytes: message.totalBytes, latest: message.latestTimestamp),
-      producersEnd: message.producersEnd)
+      producersEnd: message.producersEnd, partCounts: message.partCounts)
     guard
       [first, end, kafkaFirst, kafkaEnd, deletedBefore, purgedEnd, totals.bytes].allSatisfy(
-        LeaderRecord.offsets.contains), first <= end, kafkaFirst <= kafkaEnd, epoch >= 0, sparseEnd >= 0
+        LeaderRecord.offsets.contains), first <= end, kafkaFirst <= kafkaEnd, epoch >= 0, sparseEnd >= 0,
+      [0, RecordSplitter.keyGroups].contains(partCounts.count),
+      partCounts.allSatisfy({ $0 <= RecordSplitter.partsMaximum })
     else { throw LeaderRecord.malformed("bounds") }
   }
 
@@ -162,6 +165,7 @@ extension PartitionBounds {
     (message.sparseEnd, message.purgedEnd) = (sparseEnd, purgedEnd)
     (message.endsInGap, message.producersEnd) = (endsInGap, producersEnd)
     (message.totalBytes, message.latestTimestamp) = (totals.bytes, totals.latest)
+    message.partCounts = partCounts
     return message
   }
 }

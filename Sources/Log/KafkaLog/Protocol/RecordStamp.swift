@@ -12,6 +12,13 @@ struct RecordStamp: Hashable, Sendable {
     let recordCount: Int32
   }
 
+  /// The place of a record among those that `RecordSplitter` has made of one.
+  struct Part: Hashable, Sendable {
+    /// 0 for the closing record. A number above `count` is that of a tombstone.
+    let number: UInt16
+    let count: UInt16
+  }
+
   static let headerKey = "varve"
   /// Well below the limits of clients and brokers.
   private static let headersMaximum = 10_000
@@ -33,20 +40,28 @@ struct RecordStamp: Hashable, Sendable {
   var headers: [RecordHeader]?
   /// True if the record has no key, and has got one for Kafka.
   var hasStandInKey = false
+  var part: Part?
+  /// The number of headers before the stamp that are only meant for other programs.
+  var addedHeaders: UInt8 = 0
+
+  var standInKey: String { "varve/\(topicID)/\(offset)" }
 
   /// Returns the record for Kafka, with the stamp.
   ///
   /// - Parameter needsKey: true if Kafka compacts the topic. It then refuses a record without a key, which the log may have.
-  func stamping(_ record: Record, needsKey: Bool) -> Record {
+  func stamping(_ record: Record, adding attributes: [RecordHeader] = [], needsKey: Bool) -> Record {
     var (stamp, record) = (self, record)
     // librdkafka ends the name of a header at a zero byte.
     if record.headers.count > Self.headersMaximum
       || record.headers.contains(where: { $0.key.utf8.contains(0) })
     {
       stamp.headers = exchange(&record.headers, with: [])
+    } else {
+      stamp.addedHeaders = UInt8(attributes.count)
+      record.headers += attributes
     }
     if needsKey && record.key == nil {
-      (stamp.hasStandInKey, record.key) = (true, ByteBuffer("varve/\(topicID)/\(offset)"))
+      (stamp.hasStandInKey, record.key) = (true, ByteBuffer(standInKey))
     }
     record.headers.append(stamp.header)
     return record
@@ -56,13 +71,16 @@ struct RecordStamp: Hashable, Sendable {
   func original(of record: Record) -> Record {
     Record(
       key: hasStandInKey ? nil : record.key, value: record.value,
-      headers: headers ?? record.headers.dropLast(),
+      headers: headers ?? record.headers.dropLast(1 + Int(addedHeaders)),
       timestamp: timestamp)
   }
 
   var header: RecordHeader {
     var bytes = ByteBuffer(capacity: 72)
-    let flags = [endsBatch, startsSegment, followsGap, producer != nil, headers != nil, hasStandInKey]
+    let flags = [
+      endsBatch, startsSegment, followsGap, producer != nil, headers != nil, hasStandInKey, part != nil,
+      addedHeaders > 0,
+    ]
     bytes.append(flags.reversed().reduce(UInt8(0)) { $0 << 1 | ($1 ? 1 : 0) })
     topicID.append(to: &bytes)
     bytes.append(bigEndian: offset)
@@ -74,13 +92,12 @@ struct RecordStamp: Hashable, Sendable {
       bytes.append(bigEndian: producer.sequence.sequence)
       bytes.append(bigEndian: producer.recordCount)
     }
-    if let headers {
-      bytes.append(bigEndian: Int32(headers.count))
-      for field in headers.flatMap({ [ByteBuffer($0.key), $0.value] }) {
-        bytes.append(bigEndian: Int32(field?.count ?? -1))
-        if let field { bytes.append(field) }
-      }
+    if let headers { RecordFields.append(headers, to: &bytes) }
+    if let part {
+      bytes.append(bigEndian: part.number)
+      bytes.append(bigEndian: part.count)
     }
+    if addedHeaders > 0 { bytes.append(addedHeaders) }
     return RecordHeader(key: Self.headerKey, value: bytes)
   }
 }
@@ -114,19 +131,13 @@ extension RecordStamp {
         recordCount: try reader.readBigEndian())
     }
     if flags & 16 != 0 {
-      var headers: [RecordHeader] = []
-      for _ in 0..<(try reader.readBigEndian() as UInt32) {
-        guard let key = try field(&reader).flatMap({ String(validating: $0) }) else { return nil }
-        headers.append(RecordHeader(key: key, value: try field(&reader)))
-      }
+      guard let headers = try RecordFields.headers(&reader) else { return nil }
       stamp.headers = headers
     }
+    if flags & 64 != 0 {
+      stamp.part = Part(number: try reader.readBigEndian(), count: try reader.readBigEndian())
+    }
+    if flags & 128 != 0 { stamp.addedHeaders = try reader.readByte() }
     return LeaderRecord.offsets.contains(stamp.offset) && stamp.epoch >= 0 ? stamp : nil
-  }
-
-  private static func field(_ reader: inout ByteReader) throws(ByteReaderError) -> ByteBuffer? {
-    let count: Int32 = try reader.readBigEndian()
-    if count < 0 { return nil }
-    return ByteBuffer(copying: try reader.readSpan(Int(count)))
   }
 }

@@ -1,4 +1,5 @@
 import Core
+import KafkaClient
 import Log
 
 /// Turns the batches of a node's partition into records for Kafka. `PartitionImport` turns them back.
@@ -6,8 +7,12 @@ struct PartitionExport {
   /// Its Kafka offsets are those from before the export.
   private(set) var bounds: PartitionBounds
   private(set) var records: [Record] = []
+  var splitter = RecordSplitter()
+  private let events: CloudEventSource
 
-  init(_ bounds: PartitionBounds) { self.bounds = bounds }
+  init(_ bounds: PartitionBounds, of partition: PartitionID) {
+    (self.bounds, events) = (bounds, CloudEventSource(partition, topicID: bounds.topicID))
+  }
 
   /// - Parameters:
   ///   - isHidden: true for the batches that readers of committed records skip. They stay out of Kafka, where other programs would
@@ -39,9 +44,9 @@ struct PartitionExport {
         followsGap: exchange(&bounds.endsInGap, with: false))
       stamp.totals = bounds.totals
       if stamp.endsBatch { stamp.producer = Self.producer(of: header) }
-      var record = stamp.stamping(entry.record, needsKey: bounds.isCompacted)
+      var record = entry.record
       record.timestamp = entry.timestamp > 0 ? min(entry.timestamp, now) : now
-      records.append(record)
+      splitter.append(record, adding: events.missingAttributes(of: entry), stamp, &bounds, to: &records)
     }
     (bounds.end, bounds.epoch) = (header.nextOffset, epoch)
   }

@@ -48,6 +48,7 @@ struct PartitionImport {
   private var guess: Int64?
   private var pending: [StoredRecord] = []
   private var firstStamp: RecordStamp?
+  private var joiner = RecordJoiner()
 
   private var next: Int64 { pending.last.map { $0.offset + 1 } ?? end }
 
@@ -124,12 +125,11 @@ struct PartitionImport {
     guard let stamp = RecordStamp(of: stored.record) else { return foreignRecords += 1 }
     // It belongs to a later topic of the same name.
     guard stamp.topicID == topicID else { return }
-    var record = stamp.original(of: stored.record)
     if stamp.offset < next {
       guess = nil
       return try compare(offset: stamp.offset, epoch: stamp.epoch)
     }
-    if guessAgain(bounds) { return }
+    guard !guessAgain(bounds), var record = try original(of: stored.record, stamp, bounds) else { return }
     if stamp.offset > next {
       try requireSparse(before: stamp.offset, bounds)
       try endBatch(by: nil)
@@ -138,6 +138,20 @@ struct PartitionImport {
     pending.append(StoredRecord(offset: stamp.offset, timestamp: stamp.timestamp, record: record))
     firstStamp = firstStamp ?? stamp
     if stamp.endsBatch { try endBatch(by: stamp.producer) }
+  }
+
+  /// Nil for a part, and for a record whose parts compaction has begun to remove. A later record has replaced that one.
+  private mutating func original(of record: Record, _ stamp: RecordStamp, _ bounds: PartitionBounds) throws
+    -> Record?
+  {
+    guard let part = stamp.part else { return stamp.original(of: record) }
+    if part.number > 0 {
+      joiner.add(record.value, number: part.number, of: stamp.offset)
+      return nil
+    }
+    let joined = try joiner.close(count: part.count, of: stamp.offset)
+    if joined == nil && !bounds.isCompacted { throw loss(before: stamp.offset + 1, bounds) }
+    return joined
   }
 
   /// The consumer has read everything before a Kafka offset.
@@ -180,9 +194,12 @@ struct PartitionImport {
   }
 
   private func requireSparse(before offset: Int64, _ bounds: PartitionBounds) throws {
-    if offset <= bounds.sparseEnd { return }
-    if next < bounds.first { throw Overtaken(partition: partition) }
-    throw ReplicationError(
+    if offset > bounds.sparseEnd { throw loss(before: offset, bounds) }
+  }
+
+  private func loss(before offset: Int64, _ bounds: PartitionBounds) -> any Error {
+    if next < bounds.first { return Overtaken(partition: partition) }
+    return ReplicationError(
       "the Kafka cluster has lost the records of \(partition) from offset \(next) to \(offset - 1)")
   }
 

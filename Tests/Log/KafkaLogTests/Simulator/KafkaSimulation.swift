@@ -17,6 +17,8 @@ enum PlantedKafkaBug: CaseIterable {
   case barrierAtStableEnd
   case deleteBeforeBounds
   case ignorePurgedTombstones
+  /// The next record of a key leaves the parts of the one before it in Kafka.
+  case forgetParts
 }
 
 /// Nodes that keep a log in `SimulatedKafka`, with steps in random order. Any node may campaign at any time.
@@ -67,6 +69,7 @@ final class KafkaSimulation {
   }
 
   private static let (plain, compacted, leaderTopic) = (0, 1, 2)
+  private static let partBytes = 100
 
   private(set) var violation: String?
   /// The offsets behind the acknowledged records.
@@ -130,6 +133,12 @@ final class KafkaSimulation {
       kafka.writeMarkers()
       for _ in 0..<10_000 where !isLeader(node) { try follow(node) }
       guard isLeader(node) else { throw Violation(text: "a node cannot lead") }
+    }
+    kafka.compact(Self.compacted, removesTombstones: true)
+    let stamps = kafka.committed(in: Self.compacted).compactMap { RecordStamp(of: $0.record) }
+    let closed = Set(stamps.filter { $0.part?.number ?? 0 == 0 }.map(\.offset))
+    guard stamps.allSatisfy({ closed.contains($0.offset) }) else {
+      throw Violation(text: "compaction leaves parts of a replaced record")
     }
   }
 
@@ -253,7 +262,9 @@ final class KafkaSimulation {
     let base = node.copies[index].progress.end
     let records = (base...base + Int64(number(below: 3))).map { offset in
       lastValue += 1
-      let value = index == Self.compacted && number(below: 3) == 0 ? nil : ByteBuffer("\(lastValue)")
+      let text = String(
+        repeating: "\(lastValue)", count: number(below: 8) == 0 ? number(below: Self.partBytes) : 1)
+      let value = index == Self.compacted && number(below: 3) == 0 ? nil : ByteBuffer(text)
       let record = Record(key: ByteBuffer("\(number(below: 4))"), value: value, timestamp: 1)
       return StoredRecord(offset: offset, timestamp: 1, record: record)
     }
@@ -277,12 +288,14 @@ final class KafkaSimulation {
     var (changed, stored): ([Int: PartitionBounds], [(Int, StoredRecord)]) = ([:], [])
     for index in ids.indices where !node.copies[index].unsent.isEmpty {
       guard let before = node.process.bounds[index] else { continue }
-      var export = PartitionExport(before)
+      var export = PartitionExport(before, of: ids[index])
+      export.splitter.partBytes = Self.partBytes
       for batch in exchange(&node.copies[index].unsent, with: []) {
         try export.add(batch, epoch: epoch, startsSegment: false, isHidden: false, now: 1)
         stored += try batch.records().map { (index, $0) }
       }
       var after = export.bounds
+      if bug == .forgetParts { after.partCounts = [] }
       for record in export.records {
         after.kafkaEnd = try kafka.produce(record, to: index, epoch: producer) + 1
       }
@@ -325,9 +338,9 @@ final class KafkaSimulation {
     let stored = kafka.committed(in: Self.plain).filter {
       (bounds.kafkaFirst..<bounds.kafkaEnd).contains($0.offset)
     }
-    guard let first = stored.randomElement(using: &random), let stamp = RecordStamp(of: first.record) else {
-      return
-    }
+    guard let stamp = stored.randomElement(using: &random).flatMap({ RecordStamp(of: $0.record) }),
+      let first = stored.first(where: { RecordStamp(of: $0.record)?.offset == stamp.offset })
+    else { return }
     (bounds.first, bounds.kafkaFirst) = (stamp.offset, first.offset)
     if bug == .deleteBeforeBounds { kafka.deleteRecords(in: Self.plain, before: first.offset) }
     _ = try write([Self.plain: bounds], producer)
