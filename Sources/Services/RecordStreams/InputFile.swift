@@ -24,6 +24,18 @@ package struct InputFile {
     }
   }
 
+  /// Lets the writer of a pipe go on while this process is busy. Other files, and a refusal, leave things as they are.
+  func widenPipe(to bytes: Int) {
+    let setPipeSize: Int32 = 1031
+    _ = fcntl(descriptor, setPipeSize, Int32(bytes))
+  }
+
+  /// True if `read` would not wait.
+  var isReady: Bool {
+    var ready = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
+    return poll(&ready, 1, 0) > 0
+  }
+
   /// Waits for bytes, and appends what is available.
   ///
   /// - Returns: false at the end.

@@ -5,6 +5,7 @@ package import Core
 /// line by line.
 package struct LineReader {
   static let lineBytesMaximum = 256 << 20
+  private static let groupBytesMaximum = 512 << 10
 
   private let file: InputFile
   private var pending = ByteBuffer()
@@ -15,18 +16,32 @@ package struct LineReader {
   package private(set) var isLastLineOpen = false
 
   /// - Parameter path: `-` for standard input.
-  package init(path: String) throws { file = try InputFile(path: path) }
+  package init(path: String) throws {
+    file = try InputFile(path: path)
+    file.widenPipe(to: Self.groupBytesMaximum)
+  }
 
   /// The name for errors.
   package var name: String { file.name }
 
   /// Waits for at least one line and returns the available ones without line breaks, or nil at the end. Text after the
   /// last line break is a line too.
-  package mutating func next(_ countMaximum: Int) throws -> [ByteBuffer]? {
-    var lines: [ByteBuffer] = []
+  ///
+  /// - Parameter bytesMaximum: for all lines, each with `overhead` more. A single line may exceed it.
+  package mutating func next(_ countMaximum: Int, bytesMaximum: Int = .max, overhead: Int = 0) throws
+    -> [ByteBuffer]?
+  {
+    var (lines, space) = ([ByteBuffer](), min(bytesMaximum, Self.groupBytesMaximum))
     while true {
-      while lines.count < countMaximum, let line = takeLine() { lines.append(line) }
-      if !lines.isEmpty { return lines }
+      while let end = lineEnd() {
+        space -= end + overhead
+        if space < 0 && !lines.isEmpty { return lines }
+        lines.append(pending.split(end))
+        pending.consume(1)
+        searched = 0
+        if lines.count == countMaximum { return lines }
+      }
+      if !lines.isEmpty && (isAtEnd || pending.count > space || !file.isReady) { return lines }
       if isAtEnd {
         if pending.isEmpty { return nil }
         isLastLineOpen = true
@@ -39,18 +54,12 @@ package struct LineReader {
     }
   }
 
-  private mutating func takeLine() -> ByteBuffer? {
+  private mutating func lineEnd() -> Int? {
     let end = pending.withReadableBytes { bytes in
       bytes[searched...].firstIndex(of: UInt8(ascii: "\n"))
     }
-    guard let end else {
-      searched = pending.count
-      return nil
-    }
-    let line = pending.split(end)
-    pending.consume(1)
-    searched = 0
-    return line
+    searched = end ?? pending.count
+    return end
   }
 
   private mutating func readMore() throws {

@@ -183,6 +183,17 @@ def test_an_export_is_imported_whole_and_once(varve):
         assert varve.objects("log cat jobs --log other/log") == records
 
 
+@pytest.mark.parametrize(("limit", "batches"), [("4MiB", range(30, 45)), ("16KiB", range(100, 200))])
+def test_the_batches_of_a_long_input_grow_as_far_as_the_topic_allows(varve, folder, limit, batches):
+    varve.enter(f"log topic create jobs --batch-bytes-maximum {limit} --record-bytes-maximum 1KiB")
+    lines = "".join(f"{number:070}\n" for number in range(20_000))
+    (folder / "load").write_text(lines)
+    with open(folder / "load") as load:
+        varve.enter("log append jobs --key some --header source=shell", stdin=load)
+    assert varve.output("log cat jobs --value-only") == lines
+    assert varve.objects("log verify jobs")[0]["batches"] in batches
+
+
 def test_an_interrupted_import_of_two_partitions_is_repeated_without_doubles(varve):
     varve.enter("log topic create jobs --partitions 2")
     varve.enter("log append jobs --batch 7", input="\n".join(map(str, range(4000))))

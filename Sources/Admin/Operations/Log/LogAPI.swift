@@ -240,6 +240,8 @@ package enum LogAPI {
     package let topic: String
     package var records = 0
     package var partitions: [Range] = []
+    /// The topic's limit, in the response to a request without records.
+    package var batchBytesMaximum: Int?
 
     package init(topic: String) { self.topic = topic }
   }

@@ -47,6 +47,7 @@ package enum RecordOperations {
       for index in 0..<partitions where !request.skipSync {
         try await log.partition(PartitionID(name, index)).sync()
       }
+      appended.batchBytesMaximum = try log.topic(name).settings.batchBytesMaximum
       return appended
     }
     let keyless = Int((request.turn ?? 0).magnitude % UInt(partitions))

@@ -41,7 +41,7 @@ struct AppendCommand: DataCommand {
   var headers: [HeaderField] = []
   var partition: Int?
   var durability = DurabilityChoice.durable
-  var batch = 100
+  var batch: Int?
   var rate: Int?
   var acks: String?
   var isJSON = false
@@ -65,7 +65,7 @@ struct AppendCommand: DataCommand {
     )
     arguments.option(
       "batch", \.batch, .integer(1...RecordOperations.appendedRecordsMaximum),
-      "Maximum number of lines per batch.")
+      "Maximum number of lines per batch; default: 100, and more in a long input.")
     arguments.option("rate", \.rate, .integer(1...100_000_000), "Maximum number of records per second.")
     arguments.option(
       "acks", \.acks, .path.placeholder("FILE"),
@@ -116,10 +116,14 @@ struct AppendCommand: DataCommand {
     var parser = RecordParser(
       key: key.map { ByteBuffer($0) }, separator: keySeparator.map { ByteBuffer($0 == "\\t" ? "\t" : $0) },
       headers: headers.map(\.header))
-    // Small batches keep the rate accurate to 0.1 s.
-    let step = rate.map { min(batch, max(1, $0 / 10)) } ?? batch
+    // Small batches keep the rate accurate to 0.1 s, and spread a short input over the partitions.
+    var step: Int { min(batch ?? max(100, parser.lineCount / 10), max(1, (rate ?? .max) / 10)) }
+    let empty = Record(key: key.map { ByteBuffer($0) }, value: nil, headers: headers.map(\.header))
+    // The lengths and the offset of a record take some more bytes than those of an empty one.
+    let overhead = RecordEncoding.byteCount(empty, timestampDelta: 0, offsetDelta: 0) + 16
+    let space = appender.batchBytesMaximum - RecordBatchHeader.byteCount
     do {
-      while let lines = try reader.next(step) {
+      while let lines = try reader.next(step, bytesMaximum: space, overhead: overhead) {
         let records = try parser.records(of: lines)
         try await appender.append(records, isDurable: durability == .durable)
         progress.advance(by: records.count)
@@ -139,6 +143,7 @@ private struct RecordAppender {
   private var request: LogAPI.Append
   var acks: AckWriter?
   private(set) var summary: LogAPI.Appended
+  private(set) var batchBytesMaximum = Int.max
 
   init(_ session: OperationSession, topic: String, partition: Int?) {
     self.session = session
@@ -151,6 +156,7 @@ private struct RecordAppender {
     request.skipSync = !isDurable
     let appended = try await session.send(RecordOperations.append, request) { lines.take() }
     if !records.isEmpty { request.turn = (request.turn ?? 0) + 1 }
+    batchBytesMaximum = appended.batchBytesMaximum ?? batchBytesMaximum
     summary.records += appended.records
     for range in appended.partitions {
       try acks?.write(range)
