@@ -379,8 +379,8 @@ extension NamespaceCommand {
   /// False for the commands that maintain the file system without changing names or content.
   var changesFiles: Bool {
     switch self {
-    case .create, .createFile, .link, .unlink, .removeDirectory, .removeReplaced, .rename, .setAttributes,
-      .write,
+    case .create, .createFile, .storeFile, .link, .unlink, .removeDirectory, .removeReplaced, .rename,
+      .setAttributes, .write,
       .setExtendedAttribute, .removeExtendedAttribute, .restore, .createSnapshot, .deleteSnapshot:
       true
     case .createRoot, .access, .moveStripe, .pruneSnapshots, .removeDeleted, .expireNames,

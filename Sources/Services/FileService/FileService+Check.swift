@@ -334,6 +334,7 @@ extension FileService {
   {
     // A chunk with a damaged header is reported with its stripe, if it has one.
     guard let fileID = chunk.fileID else { return nil }
+    await awaitWholeFile(fileID)
     let file = try await read { queries throws(DatabaseError) in
       try await queries.inode(withID: fileID)
     }

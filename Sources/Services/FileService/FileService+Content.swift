@@ -460,6 +460,7 @@ extension FileService {
     defer { writeBack.unlock() }
     var failure: FileOperationError?
     var hasCheckedDisks = false
+    for id in state.withLock({ Array($0.wholeFiles.keys) }) { await awaitWholeFile(id) }
     for file in state.withLock({ Array($0.files.values) }) {
       if file.withBuffer(skips) { continue }
       if file.withBuffer({ $0.awaitsContent }) {

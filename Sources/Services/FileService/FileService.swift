@@ -54,6 +54,8 @@ public final class FileService: Sendable {
     /// Those of the cluster that files cannot have, so that each is logged once.
     var ignoredPolicies: Set<ScopePath> = []
     var files: [InodeNumber: OpenFile] = [:]
+    /// The uploads that have chunks and no inode yet. Their mutexes are held.
+    var wholeFiles: [UUID: OpenFile] = [:]
     /// The last attributes of files that were written and closed, for queries that began before.
     var closed: (new: [InodeNumber: FileAttributes], old: [InodeNumber: FileAttributes]) = ([:], [:])
     var lastVersion: UInt64 = 0
@@ -305,10 +307,7 @@ public final class FileService: Sendable {
   func change(_ command: NamespaceCommand, by client: UUID? = nil) async throws(FileOperationError)
     -> FileAttributes
   {
-    guard let attributes = FileAttributes(try await submit(command, by: client).attributes) else {
-      throw FileOperationError(.inputOutput, "the namespace returned no attributes")
-    }
-    return attributes
+    try await submit(command, by: client).changedAttributes()
   }
 
   /// Submits a command that changes an extended attribute. An open file has to know of new capabilities before its next write.
@@ -535,5 +534,14 @@ public final class FileService: Sendable {
       state.lastVersion = max(state.lastVersion + 1, former + 1, now)
       return state.lastVersion
     }
+  }
+}
+
+extension NamespaceDomain.Reply {
+  func changedAttributes() throws(FileOperationError) -> FileAttributes {
+    guard let changed = FileAttributes(attributes) else {
+      throw FileOperationError(.inputOutput, "the namespace returned no attributes")
+    }
+    return changed
   }
 }

@@ -1,3 +1,4 @@
+import Chunks
 public import Core
 import Database
 import Disk
@@ -64,6 +65,20 @@ extension LocalFileOperations: WebDAVOperations {
     publish(.name(name, in: directory), .inode(directory))
   }
 
+  public func storesAtOnce(bytes: Int) -> Bool {
+    service.chunks.isInCluster && bytes <= MemoryBudget.smallMessageBytes
+  }
+
+  public func store(_ bytes: ByteBuffer, as file: WholeFile, like model: InodeNumber)
+    async throws(FileOperationError) -> FileAttributes
+  {
+    precondition(storesAtOnce(bytes: bytes.count))
+    let (reply, names) = (try await service.store(bytes, as: file, like: model, by: id), file.rename)
+    publish(reply)
+    publish(.name(names.newName, in: names.newDirectory), .inode(names.directory), .inode(names.newDirectory))
+    return try reply.changedAttributes()
+  }
+
   /// Waits until no path lock of another client protects a file, or throws EAGAIN.
   func awaitPathLocks(of inode: InodeNumber, waits: Bool) async throws(FileOperationError) {
     while let lock = try await service.pathLock(against: .inode(inode), by: id) {
@@ -110,6 +125,8 @@ extension FileService {
       .unlink(let name, let directory, _), .removeDirectory(let name, let directory, _),
       .removeReplaced(let name, let directory, _, _):
       try await checkPathLocks(against: .name(name, in: directory), by: client)
+    case .storeFile(let file, _, _):
+      try await checkPathLocks(against: .name(file.rename.newName, in: file.rename.newDirectory), by: client)
     case .rename(let rename, _):
       try await checkPathLocks(against: .name(rename.name, in: rename.directory), by: client)
       try await checkPathLocks(against: .name(rename.newName, in: rename.newDirectory), by: client)

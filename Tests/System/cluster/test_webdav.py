@@ -5,6 +5,7 @@ import http.client
 import os
 import socket
 import ssl
+import struct
 
 import pytest
 
@@ -178,6 +179,26 @@ def test_permissions_and_revocations_hold_at_once(cluster, leader, follower, mou
             follower(status, "GET", "/home/file", **ann)
     cluster.command("access", "revoke", "ann")
     follower(401, "GET", "/home/file", **ann)
+
+
+@pytest.mark.needs("root", "fuse")
+def test_a_small_upload_gives_the_same_file_as_a_streamed_one(leader, follower, mount):
+    entries = [(1, 6, -1), (2, 4, 4001), (4, 0, -1), (16, 4, -1), (32, 0, -1)]
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+    attributes = {"system.posix_acl_access": acl, "user.colour": b"red", "user.wormfs.policy": b"2+2/16384"}
+    content = CONTENT[:40_000]
+    for name, body in (("small", content), ("streamed", iter([content]))):
+        path = write(mount / name, b"")
+        os.chown(path, 4000, 4002)
+        for attribute in attributes.items():
+            os.setxattr(path, *attribute)
+        tag = follower(204, "PUT", f"/{name}", body).headers["ETag"]
+        response = leader(200, "GET", f"/{name}")
+        assert (response.body, response.headers["ETag"]) == (content, tag)
+        wait("the new file", lambda path=path: read(path) == content, ignoring=OSError)
+        status = path.stat()
+        assert (status.st_uid, status.st_gid, status.st_mode, status.st_nlink) == (4000, 4002, 0o100640, 1)
+        assert {key: os.getxattr(path, key) for key in os.listxattr(path)} == attributes
 
 
 def test_damaged_chunks_are_left_to_the_leader(cluster, leader, follower):

@@ -9,6 +9,8 @@ public enum NamespaceCommand: Hashable, Sendable {
   case createRoot(mode: UInt32, user: UInt32, group: UInt32)
   case create(NewInode, name: ByteBuffer, in: InodeNumber, Caller)
   case createFile(NewFile)
+  /// The content goes to the new inode, whichever it names.
+  case storeFile(WholeFile, id: UUID, ContentChange)
   case link(InodeNumber, name: ByteBuffer, in: InodeNumber, Caller)
   case unlink(name: ByteBuffer, in: InodeNumber, Caller)
   case removeDirectory(name: ByteBuffer, in: InodeNumber, Caller)
@@ -56,6 +58,7 @@ public enum NamespaceCommand: Hashable, Sendable {
       .removeDirectory(_, let directory, _), .restore(_, _, let directory, _, _):
       directory
     case .createFile(let file): file.directory
+    case .storeFile(let file, _, _): file.rename.newDirectory
     case .removeReplaced(_, let directory, _, _): directory
     case .rename(let rename, _): rename.directory
     case .setAttributes(_, let inode, _), .access(let inode, _),

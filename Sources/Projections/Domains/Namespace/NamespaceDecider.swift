@@ -22,6 +22,7 @@ struct NamespaceDecider {
     case .create(let node, let name, let directory, let caller):
       accepted(try await creation(of: node, name, in: directory, caller), about: directory)
     case .createFile(let file): try await create(file)
+    case .storeFile(let file, let id, let content): try await store(file, id: id, content)
     case .link(let inode, let name, let directory, let caller):
       try await link(inode, name, in: directory, caller)
     case .unlink(let name, let directory, let caller): try await unlink(name, in: directory, caller)
@@ -305,12 +306,13 @@ struct NamespaceDecider {
     return accepted(.unlinked(event), about: directory, renamed: [event.inode])
   }
 
-  private func rename(
-    _ rename: Rename, _ caller: Caller
+  /// - Parameter new: the inode with the old name, if the same command creates it.
+  func rename(
+    _ rename: Rename, _ caller: Caller, ofNew new: FileAttributes? = nil
   ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
     let source = try await directory(rename.directory, with: rename.name, caller)
     let target = try await directory(rename.newDirectory, with: rename.newName, caller)
-    guard let inode = try await entry(rename.name, in: source.inode) else { throw refuse(.notFound) }
+    guard let inode = try await entry(rename.name, in: source.inode) ?? new else { throw refuse(.notFound) }
     let replaced = try await entry(rename.newName, in: target.inode)
     if rename.mode == .keep && replaced != nil { throw refuse(.exists) }
     if rename.mode == .exchange && replaced == nil { throw refuse(.notFound) }

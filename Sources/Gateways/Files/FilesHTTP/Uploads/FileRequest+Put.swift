@@ -18,6 +18,16 @@ extension FileRequest {
     let maximum = server.configuration.fileBytesMaximum
     try checkBody(exchange.bodyLength, maximum: maximum)
     let entry = try await writableEntry()
+    if case .exactly(let count) = exchange.bodyLength, files.storesAtOnce(bytes: Int(count)) {
+      var content = ByteBuffer()
+      try await receive(at: 0, end: UInt64(count)) {
+        try await exchange.nextChunk()
+      } write: { bytes, _ in
+        content.append(bytes)
+      }
+      let staged = try await server.staging.newName()
+      return try await server.paths.withLock(path) { try await store(content, through: staged) }
+    }
     return try await stage(for: entry, access(of: entry)) { file in
       if case .exactly(let count) = exchange.bodyLength {
         try await files.checkSpace(forUploadOf: UInt64(count), to: file.handle)
@@ -101,6 +111,22 @@ extension FileRequest {
     let entry = try await writableEntry()
     let file = try await publish(
       staged, inode, as: entry, access(of: entry), attributesOf: entry.existing?.inode)
+    return response(toStoring: file, as: entry)
+  }
+
+  /// Does the work of `stage` and `replaceContent` with one command.
+  private func store(_ content: ByteBuffer, through staged: StagedFile) async throws -> HTTPResponse {
+    let entry = try await writableEntry()
+    try server.checkNotRevoked(user)
+    let rename = Rename(
+      staged.contentName, in: staged.directory, to: entry.path.name, in: entry.directory.inode,
+      entry.existing == nil ? .keep : .replace)
+    let file = try await files.store(
+      content, as: WholeFile(rename, access(of: entry)), like: (entry.existing ?? entry.directory).inode)
+    return response(toStoring: file, as: entry)
+  }
+
+  private func response(toStoring file: FileAttributes, as entry: Entry) -> HTTPResponse {
     var response = HTTPResponse(entry.existing == nil ? 201 : 204)
     if let tag = file.entityTag { response.fields.append("ETag", tag.description) }
     return response

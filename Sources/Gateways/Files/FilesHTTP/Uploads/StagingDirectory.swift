@@ -40,10 +40,14 @@ struct StagingDirectory: Sendable {
     }
   }
 
+  func newName() async throws -> StagedFile {
+    StagedFile(id: UUID.random(), directory: try await findOrCreate())
+  }
+
   /// Creates a file with the storage policy of its destination, and opens it for writing.
   func createFile(for entry: FileRequest.Entry, _ access: FileAccess) async throws -> (StagedFile, OpenedFile)
   {
-    let staged = StagedFile(id: UUID.random(), directory: try await findOrCreate())
+    let staged = try await newName()
     let owner = Caller(user: access.user, group: access.group, needsCheck: false)
     // Chunks record this mode, which without the ACL may permit the group and the others more than they have.
     let mode = access.acl == nil ? access.mode : access.mode & 0o700
@@ -118,14 +122,6 @@ struct StagingDirectory: Sendable {
       if !Task.isCancelled { logger.warning("removing expired uploads failed", ["cause": .error(error)]) }
     }
   }
-}
-
-/// The owner and permissions of a file.
-struct FileAccess: Sendable {
-  let user: UInt32
-  let group: UInt32
-  let mode: UInt32
-  let acl: AccessControlList?
 }
 
 /// A file in the staging directory.

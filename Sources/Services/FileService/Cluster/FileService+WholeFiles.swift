@@ -1,0 +1,75 @@
+import Chunks
+import Core
+import Disk
+import Namespace
+import Observability
+import Runtime
+
+/// In a cluster each command waits for a commit. So the chunks of a small upload are written before the file exists, and one command
+/// records all of it. A single node cannot do that, since its chunks are not durable before their event.
+extension FileService {
+  /// These errors prove that the command has no events.
+  private static let refusals: [ErrorNumber] = [.exists, .notFound, .stale, .isDirectory, .busy]
+
+  /// - Parameter model: the file or directory whose policy applies.
+  func store(_ bytes: ByteBuffer, as whole: WholeFile, like model: InodeNumber, by client: UUID)
+    async throws(FileOperationError) -> NamespaceDomain.Reply
+  {
+    if let refusal { throw refusal }
+    try requireSpaceInLog()
+    let coding = try await coding(of: try await inode(model), isNew: false)
+    if !bytes.isEmpty { try checkParity(of: coding) }
+    let (now, access, size) = (clock.now(), whole.access, UInt64(bytes.count))
+    var random = SystemRandomNumberGenerator()
+    let id = UUID(version7: now.milliseconds, random: (random.next(), random.next()))
+    // The command chooses the number.
+    var attributes = FileAttributes(
+      inode: InodeNumber(0), fileID: id, kind: .file, mode: access.mode, links: 1, user: access.user,
+      group: access.group, size: size, storedBytes: size, accessed: now, modified: now, changed: now,
+      created: now, generation: 1)
+    attributes.accessACL = access.acl
+    let file = OpenFile(attributes, coding: coding, folder: folder(of: StoredInode(attributes)), isNew: true)
+    await file.mutex.lock()
+    state.withLock { $0.wholeFiles[id] = file }
+    defer {
+      state.withLock { $0.wholeFiles[id] = nil }
+      file.mutex.unlock()
+    }
+    let provenance = Provenance.current
+    return try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
+      try await provenance.bind { () throws(FileOperationError) in
+        let content = try await self.writeStripes(bytes, of: file)
+        do throws(FileOperationError) {
+          return try await self.submit(.storeFile(whole, id: id, content), by: client)
+        } catch {
+          if Self.refusals.contains(error.number) { self.garbage.add(content.stripes.map(file.location)) }
+          throw error
+        }
+      }
+    }
+  }
+
+  private func writeStripes(_ bytes: ByteBuffer, of file: OpenFile) async throws(FileOperationError)
+    -> ContentChange
+  {
+    var content = ContentChange(file.inode, size: UInt64(bytes.count), stripeBytes: file.coding.stripeBytes)
+    var rest = bytes
+    while !rest.isEmpty {
+      let part = StripeBuffer(rest.split(min(rest.count, content.stripeBytes)))
+      do {
+        content.stripes.append(try await writeStripe(part, UInt64(content.stripes.count), of: file))
+      } catch {
+        garbage.add(content.stripes.map(file.location))
+        throw error
+      }
+    }
+    return content
+  }
+
+  /// Waits until the chunks that `store` is writing for a file are in the tables, or given up.
+  func awaitWholeFile(_ id: UUID) async {
+    guard let file = state.withLock({ $0.wholeFiles[id] }) else { return }
+    await file.mutex.lock()
+    file.mutex.unlock()
+  }
+}
