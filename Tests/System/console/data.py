@@ -12,7 +12,7 @@ FILES = {"/photos/2026/lake.jpg": 310_000, "/photos/2026/core-sample.jpg": 120_0
 
 
 def append(node, topic, events):
-    node.run("log", "append", topic, input="".join(json.dumps(event) + "\n" for event in events))
+    node.run("log", "append", topic, "--batch=100", input="".join(json.dumps(event) + "\n" for event in events))
 
 
 def start_full_node(folder):

@@ -383,7 +383,7 @@ def test_a_flood_is_thinned_out_and_old_rows_are_dropped(node, page):
     create(node, "flood")
     visit(page, node, "/topics/flood")
     for turn in range(8):
-        append(node, "flood", [turn] * 10_000)
+        append(node, "flood", [turn] * 10_000, "--batch=100")
         expect(shown(page).first).to_have_text(str(turn))
     expect(page.locator("#records tr")).to_have_count(300)
     page.get_by_role("link", name="records left out").first.click()
