@@ -4,6 +4,7 @@ package import Core
 import Crypto
 import Disk
 package import Etcd
+import KafkaLog
 package import LibP2P
 package import Lifecycle
 package import Log
@@ -49,6 +50,8 @@ package final class ClusterControl: Sendable {
   private let log: EventLog?
   private let services: any MemberServices
   private let keys: SharedKeyStore
+  /// Nil unless the log is in a Kafka cluster.
+  private let sealedKeys: SealedKeys?
   /// It uses the connections of the replicator, which witnesses have too.
   private let calls: CallRouter
   private let method: PeerMethod<ControlRequest, ControlResponse>
@@ -60,11 +63,11 @@ package final class ClusterControl: Sendable {
   package init(
     cluster: UUID, own: Roster.Node, client: EtcdClient?, etcd: EtcdKeeper?, fitness: FitnessMonitor?,
     restart: ProcessRestart, log: EventLog?, services: any MemberServices, keys: SharedKeyStore,
-    _ scope: FeatureScope
+    sealedKeys: SealedKeys?, _ scope: FeatureScope
   ) {
     (self.cluster, self.own, self.client, self.etcd) = (cluster, own, client, etcd)
     (self.fitness, self.restart, self.log, self.services) = (fitness, restart, log, services)
-    (self.keys, logger, time) = (keys, scope.logger, scope.time)
+    (self.keys, self.sealedKeys, logger, time) = (keys, sealedKeys, scope.logger, scope.time)
     calls = CallRouter(on: scope.loops, metrics: scope.metrics, patience: .zero)
     method = PeerMethod("control", calls)
     method.serve { [weak self] request, source in
@@ -149,7 +152,14 @@ package final class ClusterControl: Sendable {
   }
 
   /// Exchanges the shared keys with the leader if their versions differ. After a failover, the follower may have the newer ones.
+  /// On a Kafka cluster, all nodes take the keys from Kafka instead.
   package func followKeys() async throws {
+    if let sealedKeys, let kafka = try replicator as? KafkaReplicator {
+      guard let found = await kafka.installation(), found.cluster == cluster else { return }
+      let stored = try SharedKeys(in: sealedKeys.open(found.sealedKeys, of: cluster), rings: keys.ringPaths)
+      if stored.version > keys.version { try await keys.merge(stored) }
+      return
+    }
     guard let leader = try replicator.status.activeLeader, leader != own.id,
       let report = await report(of: leader),
       report.leads, report.keysVersion != keys.version
@@ -243,9 +253,10 @@ package final class ClusterControl: Sendable {
       case .audit(let entry): try await services.audit(entry)
       case .replaceKeys:
         try status.leadership.roster.requireDataNode(sender)
-        try await keys.replace()
+        try await replaceKeysAsLeader()
         response.keysVersion = keys.version
       case .exchangeKeys(let theirs):
+        if isOnKafka { throw CommandFailure(.data, "nodes on a Kafka cluster take their keys from Kafka") }
         try status.leadership.roster.requireDataNode(sender)
         let merged = try await keys.merge(theirs)
         // A request that has waited must not carry away keys that were made after its sender's removal.
@@ -257,6 +268,19 @@ package final class ClusterControl: Sendable {
       response.refusal = Refusal(error)
     }
     return response
+  }
+
+  /// Kafka gets new keys before any node uses them, since all data directories may be lost at any moment.
+  private func replaceKeysAsLeader() async throws {
+    guard let sealedKeys, let kafka = try replicator as? KafkaReplicator else {
+      return try await keys.replace()
+    }
+    try await kafka.changeInstallation { [cluster, rings = keys.ringPaths] installation in
+      let files = try sealedKeys.open(installation.sealedKeys, of: cluster)
+      let new = try SharedKeys(in: files, rings: rings).replaced()
+      installation.sealedKeys = try sealedKeys.seal(new.stored(in: files), of: cluster)
+    }
+    try await followKeys()
   }
 
   private func requireLeadership(_ status: ReplicationStatus) throws {

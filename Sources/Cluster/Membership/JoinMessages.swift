@@ -26,7 +26,7 @@ package enum MembershipProtocol {
 
 /// The permission for one node to join, with the way to the cluster.
 package struct JoinToken: Sendable {
-  static let nodesMaximum = 5
+  package static let nodesMaximum = 5
   private static let prefix = "varve1"
 
   package let cluster: UUID

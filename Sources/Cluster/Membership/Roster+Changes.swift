@@ -8,7 +8,7 @@ import Runtime
 extension Roster {
   static let nodesMaximum = 32
   /// Each node is connected to all others.
-  static let nodesMaximumOnKafka = 256
+  package static let nodesMaximumOnKafka = 256
 
   var nodeIDs: [String] { nodes.map(\.id.description) }
 

@@ -57,6 +57,20 @@ extension SharedKeys {
   }
 }
 
+extension SharedKeys.Ring {
+  /// Nil if the text is damaged.
+  init?(path: String, text: String) {
+    guard var bytes = try? Hex.decode(text.filter { !$0.isWhitespace }),
+      bytes.count.isMultiple(of: SharedKeys.keyBytes)
+    else { return nil }
+    self.init()
+    self.path = path
+    while !bytes.isEmpty { keys.append(bytes.split(SharedKeys.keyBytes)) }
+  }
+
+  var text: String { keys.map { Hex.encode($0.readable) + "\n" }.joined() }
+}
+
 /// The files of a running node that have its `SharedKeys`.
 package final class SharedKeyStore: Sendable {
   package static let fileBytesMaximum = 64 << 10
@@ -91,6 +105,7 @@ package final class SharedKeyStore: Sendable {
   }
 
   var version: UInt64 { applied.withLock { $0.version } }
+  var ringPaths: [String] { rings.map { $0.path } }
 
   /// Keeps the files from changing while `body` reads them.
   func whileUnchanged<Output>(_ body: () async throws -> Output) async rethrows -> Output {
@@ -147,14 +162,11 @@ package final class SharedKeyStore: Sendable {
     var keys = try directory.replacedKeys()
     for file in rings {
       try repair(file, isNew: false)
-      var ring = SharedKeys.Ring()
-      ring.path = file.path
       let digits: String = try words(of: directory.data / file.path, separatedBy: \.isWhitespace).joined()
-      guard var bytes = try? Hex.decode(digits), bytes.count.isMultiple(of: SharedKeys.keyBytes) else {
+      guard let ring = SharedKeys.Ring(path: file.path, text: digits) else {
         throw CommandFailure(
           .data, "\(directory.data / file.path) is damaged", hint: "restore it from a backup")
       }
-      while !bytes.isEmpty { ring.keys.append(bytes.split(SharedKeys.keyBytes)) }
       keys.rings.append(ring)
     }
     return keys
@@ -174,8 +186,9 @@ package final class SharedKeyStore: Sendable {
 
   private func storeFiles(of keys: SharedKeys) throws {
     for (file, ring) in zip(rings, keys.rings) where !ring.keys.isEmpty {
-      let text = ring.keys.map { Hex.encode($0.readable) + "\n" }.joined()
-      if try files.restore(directory.data / file.path, to: ByteBuffer(text)) { try repair(file, isNew: true) }
+      if try files.restore(directory.data / file.path, to: ByteBuffer(ring.text)) {
+        try repair(file, isNew: true)
+      }
     }
     if keys.secret != applied.withLock({ $0.secret }) { try storeLocalUser(of: keys) }
   }

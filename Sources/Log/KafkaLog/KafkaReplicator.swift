@@ -522,9 +522,21 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   }
 
   public func changeRoster(_ change: @escaping @Sendable (inout Roster) throws -> Void) async throws {
+    try await changeInstallation { try change(&$0.leadership.roster) }
+  }
+
+  package func changeInstallation(_ change: @escaping @Sendable (inout Installation) throws -> Void)
+    async throws
+  {
     try await loop.runUncancelled { [self] in
       guard let term else { throw LogError.notLeader }
-      try await term.changeRoster(change)
+      try await term.changeInstallation(change)
+    }
+  }
+
+  package func installation() async -> Installation? {
+    await loop.runUncancelled { [self] in
+      term?.installation ?? (follower?.hasReadLeaderTopic == true ? follower?.installation : nil)
     }
   }
 

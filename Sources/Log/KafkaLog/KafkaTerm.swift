@@ -248,19 +248,19 @@ final class KafkaTerm: @unchecked Sendable {
       }
   }
 
-  func changeRoster(_ change: (inout Roster) throws -> Void) async throws {
-    try await changeLeadership { try change(&$0.roster) }
-  }
-
   private func changeLeadership(
     along further: [LeaderRecord] = [], _ change: (inout Leadership) throws -> Void
-  )
+  ) async throws {
+    try await changeInstallation(along: further) { try change(&$0.leadership) }
+  }
+
+  func changeInstallation(along further: [LeaderRecord] = [], _ change: (inout Installation) throws -> Void)
     async throws
   {
     await leadershipChanges.lock()
     defer { leadershipChanges.unlock() }
     var new = installation
-    try change(&new.leadership)
+    try change(&new)
     let roster = new.leadership.roster
     new.leadership.inSync.removeAll { roster[$0.node] == nil }
     if new == installation && further.isEmpty { return }

@@ -47,12 +47,13 @@ package struct ClusterConfiguration: ConfigurationSection {
       "bootstrap", \.bootstrap,
       "Forming a cluster at the first start, without `varve cluster init` and `join`.")
     section.constraint(
-      "the secret and two or more nodes are set together, and this node is one of them", \.nodeName,
+      "a list of nodes needs the secret, and has this node and at least one other", \.nodeName,
       \.bootstrap.nodes, \.bootstrap.secret
     ) { cluster in
       let nodes = cluster.bootstrap.nodes
-      guard cluster.bootstrap.secret != nil else { return nodes.isEmpty }
-      return nodes.count >= 2 && nodes.keys.contains { $0 == cluster.nodeName }
+      if nodes.isEmpty { return true }
+      return cluster.bootstrap.secret != nil && nodes.count >= 2
+        && nodes.keys.contains { $0 == cluster.nodeName }
     }
   }
 
@@ -90,7 +91,8 @@ package struct BootstrapConfiguration: ConfigurationSection {
       "HOST or HOST:PORT of all nodes, by name. Each uses five ports, by default 4001 to 4005.")
     section.key(
       "secret", \.secret, .secret(bytes: 32...4096),
-      "Random text that all nodes share. Its holder can join, and gets all data and keys.")
+      "Random text that all nodes share. Its holder can join, and gets all data and keys. The engine kafka requires it, and encrypts the cluster's keys with it."
+    )
   }
 }
 
@@ -112,6 +114,13 @@ extension NodeConfiguration {
   /// Throws if the configuration lacks the system in which the cluster elects its leader.
   func requireEngineOfCluster() throws {
     let directory = ClusterDirectory(in: dataPath)
+    if isOnKafka { _ = try sealedKeys() }
+    if cluster.bootstrap.secret != nil, cluster.bootstrap.nodes.isEmpty,
+      eventLog.kafka.cluster.brokers.isEmpty
+    {
+      throw CommandFailure(
+        .configuration, "cluster.bootstrap.secret needs cluster.bootstrap.nodes or event_log.kafka.brokers")
+    }
     guard isInCluster, !isOnKafka else { return }
     if try directory.isOnKafka {
       throw CommandFailure(

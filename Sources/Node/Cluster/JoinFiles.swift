@@ -8,13 +8,13 @@ import LogReplication
 package import Membership
 import SyncGateway
 
-/// The files that a new node gets from the leader. All calls block.
+/// The files that a new node gets from the leader, or from Kafka. All calls block.
 package struct JoinFiles {
   /// The entries of a data directory that all nodes need, and that are not in the log.
   package static let shared = keys + [SyncFeature.trialAccountsFileName, identities]
   private static let keys = [Principals.keyFileName, KEKFile.name]
   static let identities = "identities"
-  private static let given: [ClusterDirectory.File] = [.secret, .replacedKeys, .existingEtcd, .kafka]
+  private static let given: [ClusterDirectory.File] = [.secret, .replacedKeys, .existingEtcd]
   private static let fileBytesMaximum = 32 << 20
 
   private let directory: ClusterDirectory
@@ -43,18 +43,34 @@ package struct JoinFiles {
     return digests
   }
 
-  /// A witness never leads, so it gets no secret.
+  /// A witness never leads, so it gets no secret. A node on a Kafka cluster has its keys before it joins.
   func collect(for node: Roster.Node) throws -> [JoinResponse.File] {
-    let isOnKafka = try directory.isOnKafka
-    var own: [ClusterDirectory.File: ByteBuffer] = isOnKafka ? [.kafka: ByteBuffer()] : [:]
-    if !node.isWitness { own[.secret] = try directory.contents(of: .secret) }
-    if !node.isWitness, try directory.has(.replacedKeys) {
-      own[.replacedKeys] = try directory.contents(of: .replacedKeys)
-    }
-    if try directory.usesExistingEtcd && !isOnKafka { own[.existingEtcd] = ByteBuffer() }
-    var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
-    if !node.isWitness { contents += try sharedFiles() }
+    if try directory.isOnKafka { return [] }
+    let contents = try node.isWitness ? entries([.existingEtcd]) : entries(Self.given) + sharedFiles()
     return contents.map { JoinResponse.File($0, $1) }
+  }
+
+  /// The keys that nodes have made. The key files of users belong to the operator's configuration.
+  package func collectForKafka() throws -> [JoinResponse.File] {
+    let made = try sharedFiles().filter { path, _ in SharedKey.allCases.contains { $0.path == path } }
+    return try (entries([.secret, .replacedKeys]) + made).map { JoinResponse.File($0, $1) }
+  }
+
+  /// Other keys, such as those of an interrupted attempt to begin the log, are set aside.
+  package func storeFromKafka(_ received: [JoinResponse.File]) throws {
+    let others = try sharedFiles().filter { path, content in
+      Self.shared.contains(path) && !received.contains { $0.path == path && $0.content == content }
+    }
+    if !others.isEmpty { _ = try directory.moveAside(others.map { $0.0 }) }
+    try files.createDirectories(directory.path)
+    try store(received)
+    try directory.store(ByteBuffer(), as: .kafka)
+  }
+
+  private func entries(_ wanted: [ClusterDirectory.File]) throws -> [(String, ByteBuffer)] {
+    try wanted.filter(directory.has).map {
+      ("\(ClusterDirectory.name)/\($0.rawValue)", try directory.contents(of: $0))
+    }
   }
 
   /// The contents of the files in `shared`, with their paths in the data directory.

@@ -4,12 +4,19 @@ import Disk
 package import KafkaLog
 package import LibP2P
 package import LogReplication
-import Membership
+package import Membership
 import Observability
 package import Runtime
 
 extension NodeConfiguration {
   package var isOnKafka: Bool { eventLog.engine == .kafka }
+
+  /// True if the node joins again by itself after a removal, which its mere absence can cause.
+  package var isReplaceable: Bool { isOnKafka && files.disks.isEmpty }
+
+  package func sealedKeys() throws -> SealedKeys {
+    try SealedKeys(secrets: cluster.bootstrap.secret?.reveal() ?? "")
+  }
 
   /// Creating the client contacts no broker, so it fails for its settings only.
   func connectToKafka(logger: Logger) throws -> KafkaLog {

@@ -90,7 +90,7 @@ package struct ReplicationFeature: NodeFeature {
       cluster: cluster, own: own, client: store?.client, etcd: etcd, fitness: fitness, restart: restart,
       log: log,
       services: NodeServices(name: own.name, setup: setup, features: scope.features, logger: scope.logger),
-      keys: keys, scope)
+      keys: keys, sealedKeys: node.isOnKafka ? try node.sealedKeys() : nil, scope)
     var options = ReplicatorConfiguration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
     options.timing = ReplicationTiming(electionTimeout: configuration.electionTimeout)
@@ -120,7 +120,7 @@ package struct ReplicationFeature: NodeFeature {
     }
     try fitness?.start(scope, control, on: loop)
     try await replicator.start()
-    if let secret = configuration.bootstrap.secret, !own.isWitness {
+    if let secret = configuration.bootstrap.secret, !configuration.bootstrap.nodes.isEmpty, !own.isWitness {
       let server = try BootstrapPort(secret).open(
         for: own, at: address, on: scope.loops, logger: scope.logger
       ) {
@@ -238,6 +238,14 @@ package struct ReplicationFeature: NodeFeature {
       else { return }
       try await pool.perform { try directory.storeKafkaTime(time) }
       stored.withLock { $0 = time }
+    }
+    guard node.isReplaceable else { return replicator }
+    scope.every(.seconds(1), "own-removal") { [directory] in
+      let known = replicator.status.leadership
+      guard known.roster[own.id] == nil else { return }
+      // `KafkaEnrollment` finds this value at the next start.
+      try await pool.perform { try directory.store(known) }
+      replicator.restart(because: "this node was removed from the cluster, and joins again")
     }
     return replicator
   }

@@ -23,9 +23,12 @@ struct TopologyFeature: NodeFeature {
   private let labels = FailureDomainLabels()
   /// Set on a Kafka cluster, whose nodes begin without `varve cluster init`.
   private let creation: TopologyCommand?
+  /// Set on a Kafka cluster.
+  private let absent: AbsentNodes?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     let files = configuration.files
+    absent = configuration.isOnKafka ? AbsentNodes(rebuildDelay: files.rebuildDelay) : nil
     creation = configuration.isOnKafka ? .create(name: files.cluster, policy: try files.clusterPolicy()) : nil
   }
 
@@ -42,13 +45,20 @@ struct TopologyFeature: NodeFeature {
     }
     if scope.features.isInCluster && scope.isServing {
       scope.provide(labels)
-      scope.every(Self.membersInterval, "members") { try await recordMembers(in: domain, scope) }
+      let replicator = try await scope.need(ReplicationFeature.self)?.replicator
+      scope.every(Self.membersInterval, "members") {
+        try await recordMembers(of: replicator, in: domain, scope)
+      }
     }
     return domain
   }
 
-  private func recordMembers(in domain: DomainService<TopologyDomain>, _ scope: FeatureScope) async throws {
-    guard !scope.hasLeaderSteps, let status = scope.features.clusterStatus, status.role == .leader else {
+  private func recordMembers(
+    of replicator: (any ClusterReplicator)?, in domain: DomainService<TopologyDomain>, _ scope: FeatureScope
+  ) async throws {
+    guard !scope.hasLeaderSteps, let replicator, let status = scope.features.clusterStatus,
+      status.role == .leader
+    else {
       return
     }
     let members = try await domain.read { tables throws(DatabaseError) in
@@ -60,5 +70,6 @@ struct TopologyFeature: NodeFeature {
     }
     labels.byNode.withLock { [found] in $0 = found.filter { !$0.value.isEmpty } }
     for command in status.changes(to: members, now: scope.time.wall) { _ = try await domain.submit(command) }
+    try await absent?.remove(from: replicator, members: members, of: domain, scope)
   }
 }

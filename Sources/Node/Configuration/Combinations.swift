@@ -4,7 +4,7 @@ import Configuration
 extension NodeConfiguration {
   /// The checks of a start that open nothing, and so can be made beside a running node.
   package func checkForStart() throws {
-    try checkCombinations(inCluster: cluster.bootstrap.secret != nil)
+    try checkCombinations(inCluster: !cluster.bootstrap.nodes.isEmpty)
     try logDirectories.requireOwnFormat()
     try requireEngineOfCluster()
     _ = try defaultTopicSettings()
@@ -26,6 +26,11 @@ extension NodeConfiguration {
         "kafka.listen cannot be set with \(logSetting): that cluster cannot keep the producers and transactions of another broker, so connect the clients to that cluster"
       )
     }
+    if isOnKafka && sync.isEnabled && sync.blobs.store == nil && files.disks.isEmpty {
+      conflicts.append(
+        "sync.blobs.store must be set with \(logSetting), because the data directory may be lost: choose s3, cluster for the nodes that have files.disks, or none"
+      )
+    }
     if inCluster { conflicts += conflictsInCluster }
     if !conflicts.isEmpty { throw CommandFailure(.configuration, messages: conflicts) }
   }
@@ -33,7 +38,7 @@ extension NodeConfiguration {
   private var conflictsInCluster: [String] {
     [
       (
-        "sync.blobs.store: disk", sync.isEnabled && sync.blobs.store == .disk && !isOnKafka,
+        "sync.blobs.store: disk", sync.isEnabled && sync.blobs.store == .disk,
         "the next leader would not find the files; leave it unset, and they move into the cluster"
       ),
       (

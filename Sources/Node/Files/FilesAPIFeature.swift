@@ -23,7 +23,7 @@ package struct FilesAPIFeature: NodeFeature {
 
   package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     // The disk that a cluster has only for blobs opens no port.
-    !configuration.files.isEnabled
+    !configuration.offersFiles
       ? "files.disks" : configuration.files.addresses.isEmpty ? "files.listen" : nil
   }
 

@@ -45,6 +45,8 @@ package struct FilesConfiguration: ConfigurationSection {
   package var scrub = ScrubConfiguration()
   /// Takes over the disks of a lost data directory. Only `varve recover` sets it.
   package var adoptsDisks = false
+  /// True if the file system runs even without disks of this node.
+  var usesOtherNodes = false
 
   package init() {}
 
@@ -129,7 +131,7 @@ package struct FilesConfiguration: ConfigurationSection {
     }
   }
 
-  package var isEnabled: Bool { !disks.isEmpty }
+  package var isEnabled: Bool { !disks.isEmpty || usesOtherNodes }
 
   func coding() throws -> StripeCoding {
     try StripeCoding(dataChunks: dataChunks, parityChunks: parityChunks, stripeBytes: stripeBytes)
@@ -181,11 +183,17 @@ extension NodeConfiguration {
   /// `files`, with the defaults of a cluster.
   package var effectiveFiles: FilesConfiguration { isInCluster ? filesInCluster : files }
 
+  /// False also if the file system only stores the sync server's blobs in the data directory.
+  var offersFiles: Bool { (isOnKafka ? filesInCluster : files).isEnabled }
+
   package var filesInCluster: FilesConfiguration {
     var files = files
+    let storesBlobs = sync.isEnabled && sync.blobs.store ?? .cluster == .cluster
+    let hasPort = !files.http.addresses.isEmpty || files.addresses.contains { $0 != .local }
+    files.usesOtherNodes = isOnKafka && (storesBlobs || hasPort)
     // Writes go on while a node is away. Blobs alone are stored on as few nodes as the log's records.
     files.parityChunksMinimum = files.parityChunksMinimum ?? (files.isEnabled ? 1 : 0)
-    if !files.isEnabled && sync.isEnabled && sync.blobs.store ?? .cluster == .cluster {
+    if !files.isEnabled && storesBlobs {
       var disk = FileDiskConfiguration()
       disk.path = (dataPath / "chunks").string
       files.disks = [EntryName(text: "data"): disk]

@@ -33,7 +33,7 @@ struct FilesHTTPFeature: NodeFeature {
   private let http: HTTPServer.Configuration
 
   init(_ node: NodeConfiguration, _ context: NodeContext) throws {
-    guard node.files.isEnabled else {
+    guard node.offersFiles else {
       throw CommandFailure(
         .configuration, "files.http.listen is set, but the node has no file system: set files.disks")
     }

@@ -50,8 +50,6 @@ package enum RecoveryPlan: Equatable, Sendable {
   case complete
   /// The node becomes the only member of its cluster.
   case continueAlone
-  /// The log comes from the Kafka cluster, and only the keys come from the backup.
-  case returnToKafka
   /// The log comes from the backup.
   case restore(keepsDisks: Bool)
 
@@ -78,14 +76,10 @@ package enum RecoveryPlan: Equatable, Sendable {
       self = .restore(keepsDisks: keepsDisks && goal == .backup)
       return
     }
-    if remains.isOnKafka && remains.isMember && !remains.isRunning {
+    if remains.isOnKafka && (remains.isMember || remains.log == .lost) && !remains.isRunning {
       throw CommandFailure(
-        .configuration, "the Kafka cluster has the log, so this node needs no recovery",
+        .configuration, "the Kafka cluster has the log and the keys, so this node needs no recovery",
         hint: "start the node; to go on without the Kafka cluster, set event_log.engine to segments")
-    }
-    if remains.isOnKafka && remains.log == .lost && !remains.isRunning {
-      self = .returnToKafka
-      return
     }
     if let refusal = Self.refusal(ofLog: remains) ?? Self.refusal(ofDisks: remains) { throw refusal }
     if remains.isMember && !remains.isRunning {

@@ -115,6 +115,8 @@ private func readStoredFiles(_ bytes: ByteBuffer) throws {
   if let keys = try? SharedKeys(serializedBytes: bytes), let merged = try? keys.merged(with: keys) {
     law(merged.version >= keys.version, "the version of the keys has gone back")
   }
+  let sealedKeys = try SealedKeys(secrets: String(repeating: "s", count: 32))
+  law((try? sealedKeys.open(bytes, of: .zero)) == nil, "keys were accepted without the secret")
   _ = try ClusterDirectory.entries(in: bytes)
 }
 

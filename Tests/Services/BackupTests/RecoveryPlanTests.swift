@@ -56,7 +56,6 @@ import Testing
       #expect(remains.runningPeer == nil || (goal != .newest && !remains.isMember))
     case .continueAlone: #expect(remains.log == .current && remains.runningPeer == nil && !remains.isRunning)
     case .complete: #expect(goal == .newest && (remains.log == .current || !remains.hasBackup))
-    case .returnToKafka: #expect(remains.isOnKafka && remains.log == .lost && remains.runningPeer == nil)
     case nil: break
     }
   }

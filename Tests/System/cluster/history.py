@@ -43,11 +43,20 @@ class History:
         # (time of the response, offset, value) and (time of the request, end)
         self.writes, self.reads = [], []
         self.is_over, self.values = threading.Event(), itertools.count()
-        self.threads = [
+        self.threads = self.threads_for(addresses)
+
+    def threads_for(self, addresses):
+        return [
             threading.Thread(target=self.repeat, args=(step, LogClient(address)), daemon=True)
             for address in addresses
             for step in (self.write, self.read)
         ]
+
+    def add(self, addresses):
+        """Starts the clients of nodes that have joined meanwhile."""
+        for thread in self.threads_for(addresses):
+            self.threads.append(thread)
+            thread.start()
 
     def __enter__(self):
         for thread in self.threads:

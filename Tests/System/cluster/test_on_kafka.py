@@ -53,13 +53,6 @@ def pause_leader(group, history):
     signal_with_etcd(leader, signal.SIGCONT)
 
 
-def pause_leader_until_replaced(group, history):
-    leader, followers = group.leader(), group.followers()
-    signal_with_etcd(leader, signal.SIGSTOP)
-    group.leader(among=followers)
-    signal_with_etcd(leader, signal.SIGCONT)
-
-
 def kill_all(group, history):
     for node in group.nodes:
         node.kill()
@@ -114,10 +107,12 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
         chaos = [sys.executable, "-m", "Tests.System.mount.chaos", mount.path, "--processes=2", "--rounds=1"]
         chaos += [f"--seconds={8 if long else 1}", f"--stripe={STRIPE}", f"--state={folder}/journal"]
 
-        faults = list(itertools.product([restart_in_turn, kill_leader, kill_all], [brokers, nodes]))
         # librdkafka waits some seconds for a frozen broker before it turns to another one.
-        faults += [(pause_leader if long else pause_leader_until_replaced, brokers), (pause_leader, nodes)]
-        faults += [(cut_leader_off_kafka, nodes), (lose_leaders_log, nodes)]
+        freeze = pause_leader if long else pause_leader_until_replaced
+        faults = [(fault, brokers) for fault in (restart_in_turn, kill_leader, kill_all, freeze)]
+        faults += [(fault, nodes) for fault in (pause_leader, cut_leader_off_kafka, lose_leaders_log)]
+        # In a short run, the test of gateways covers these.
+        faults += [(fault, nodes) for fault in (restart_in_turn, kill_leader, kill_all) if long]
         with History([f"{node.host}:{GRPC_PORT}" for node in nodes.nodes], 0.02 if long else 0.15) as history, applications:
             end = time.monotonic() + duration(0, 600)
             for number in itertools.takewhile(lambda number: number < len(faults) or time.monotonic() < end, itertools.count()):

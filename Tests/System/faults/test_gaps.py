@@ -64,7 +64,7 @@ def test_a_migration_hides_no_gap(folder):
     lose(node, "varve.access", b"anna")
     with Broker(folder / "cluster").start() as cluster:
         kafka = [f"--set=event_log.kafka.{setting}" for setting in (f"brokers={cluster.address}", "topic_prefix=node.")]
-        node.run("log", "migrate", "to-kafka", *kafka)
+        node.run("log", "migrate", "to-kafka", *kafka, f"--set=cluster.bootstrap.secret={'s' * 32}")
         shutil.rmtree(node.data / "log")
         node.run("log", "migrate", "from-kafka", *kafka)
     assert "--accept-loss" in node.run("replay", "--projection=access", code=BAD_DATA).stderr

@@ -18,6 +18,7 @@ from google.protobuf import message_factory
 from ..files.client import Client
 from ..files.files_node import FilesNode
 from ..harness import PATIENCE, Node, free_port, run, wait
+from ..harness.cluster import KAFKA_SECRET
 from ..harness.ports import free_ports
 from ..kafka.broker import Broker
 from .sweep_grpc import Log
@@ -248,7 +249,9 @@ def test_secrets_are_in_no_file_and_need_the_key(folder):
 def test_nodes_on_a_kafka_cluster_share_their_principals(folder):
     cluster = Broker(folder / "cluster").start()
     settings = {"event_log.engine": "kafka", "event_log.kafka.brokers": cluster.address, "event_log.kafka.topic_prefix": "node."}
-    first, second = (Node(folder / name, settings | {"cluster.advertise": f"127.0.0.1:{free_ports(4)}"}) for name in "ab")
+    first, second = (
+        Node(folder / name, settings | KAFKA_SECRET | {"cluster.advertise": f"127.0.0.1:{free_ports(4)}"}) for name in "ab"
+    )
     for node in (first, second):
         node.start().wait_until("the node to be ready", node.is_ready)
     secret = access(first, "add", "anna", "--right=manage")

@@ -15,6 +15,9 @@ from .web import get_from_socket
 
 ETCD = ROOT / ".peers/etcd/etcd"
 PORTS_OF_A_NODE = 4
+KAFKA_SECRET = {"cluster.bootstrap.secret": "the-secret-of-all-the-nodes-on-kafka"}
+# A cluster with etcd has this disk by default.
+BLOBS_IN_DATA = {"files.disks": {"data": {"path": "data/chunks"}}, "files.listen": [], "files.parity_chunks_minimum": 0}
 
 
 def etcd_of(node):
@@ -106,6 +109,9 @@ class Cluster:
             "cluster.node": node.name,
             "cluster.advertise": node.address,
         }
+        node.settings = KAFKA_SECRET | node.settings
+        if "sync.http.listen" in node.settings and not {"sync.blobs.store", "files.disks"} & node.settings.keys():
+            node.settings |= BLOBS_IN_DATA
         return node
 
     def init(self, node):

@@ -19,8 +19,8 @@ from confluent_kafka.admin import AdminClient
 from ..clients import sync_client_peer as sync
 from ..cluster.history import TOPIC, History, LogClient
 from ..cluster.test_services import on_leader, succeed, values
-from ..harness import PATIENCE, Cluster, Node, free_port, wait
-from ..harness.cluster import ETCD, secret_of
+from ..harness import PATIENCE, ROOT, Cluster, Node, Process, free_port, wait
+from ..harness.cluster import ETCD, KAFKA_SECRET, secret_of
 from ..harness.ports import free_ports
 from ..harness.postgres import Postgres
 from ..sync.accounts import IdentityProvider
@@ -38,7 +38,9 @@ def kafka(folder):
 def node_of(address, folder, name="node", prefix="lake."):
     """A node that knows a cluster. The prefix is needed because the cluster has a topic `cluster` of its own."""
     settings = {"event_log.kafka.brokers": address, "event_log.kafka.topic_prefix": prefix, "cluster.etcd.program": ETCD}
-    node = Node(folder / name, settings | {"cluster.node": name, "cluster.advertise": f"127.0.0.1:{free_ports(4)}"})
+    node = Node(
+        folder / name, settings | KAFKA_SECRET | {"cluster.node": name, "cluster.advertise": f"127.0.0.1:{free_ports(4)}"}
+    )
     node.name = name
     return node
 
@@ -189,20 +191,19 @@ def test_nodes_that_start_together_form_one_cluster_and_can_lose_their_directori
         former.launch()
         assert "/kept" in succeed(former, "cluster", "policy", "list").stdout
         assert cluster.settle()["differences"] == []
-        # The keys have come from the leader.
         key = secret_of(former, "secret")
         assert not any(key in (message.value() or b"") for message in in_kafka(kafka, "lake.varve.leader"))
 
-        # Only the operator can know that no other node has the keys.
-        for node in cluster.nodes:
-            node.kill()
-        shutil.rmtree(former.data)
-        former.launch().wait_until("the advice", lambda: "if their data directories are lost" in former.log.read_text())
-        former.kill()
-        assert not (former.data / "access.key").exists()
-        assert "has created the keys" in command(former, "recover", "--yes")
-        former.launch().wait_until("the node to be ready", former.is_ready)
-        assert "/kept" in succeed(former, "cluster", "policy", "list").stdout
+        stranger = node_of(kafka.address, folder, "stranger")
+        stranger.settings |= ON_KAFKA | {"cluster.bootstrap.secret": "x" * 32}
+        assert "does not decrypt" in command(stranger, "serve", code=CONFIGURATION_ERROR)
+        del stranger.settings["cluster.bootstrap.secret"]
+        assert "need cluster.bootstrap.secret" in command(stranger, "serve", code=CONFIGURATION_ERROR)
+        stranger.settings |= KAFKA_SECRET | {"sync.http.listen": "127.0.0.1:0", "sync.trial_accounts": True}
+        assert "sync.blobs.store must be set" in command(stranger, "serve", code=CONFIGURATION_ERROR)
+        stranger.settings["sync.blobs.store"] = "disk"
+        assert "cannot be set in a cluster" in command(stranger, "serve", code=CONFIGURATION_ERROR)
+        assert not (stranger.data / "access.key").exists()
 
 
 def test_a_node_joins_while_the_leader_never_rests(folder, kafka):

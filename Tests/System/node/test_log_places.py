@@ -23,6 +23,7 @@ from ..bangumi.test_workers import post
 from ..capture.node import CaptureNode
 from ..files.files_node import BAD_CONFIGURATION, FilesNode
 from ..harness import PATIENCE, ROOT, Node, free_port, run
+from ..harness.cluster import BLOBS_IN_DATA, KAFKA_SECRET
 from ..harness.mysql import MARIADB, MySQL
 from ..harness.ports import free_ports
 from ..harness.postgres import Postgres
@@ -36,7 +37,11 @@ CHANGES = {"projections.changes": ["cluster.storage_policies"]}
 
 
 def on_kafka(address):
-    return {"event_log.engine": "kafka", "event_log.kafka.brokers": address, "event_log.kafka.topic_prefix": "node."}
+    return KAFKA_SECRET | {
+        "event_log.engine": "kafka",
+        "event_log.kafka.brokers": address,
+        "event_log.kafka.topic_prefix": "node.",
+    }
 
 
 def command(node, *words):
@@ -144,6 +149,8 @@ def check_sync(cell):
 
 
 def check_sync_files(cell):
+    if "event_log.engine" in cell.settings:
+        cell.settings |= BLOBS_IN_DATA | {"sync.blobs.store": "cluster"}
     client, name = SyncClient(cell, "disk"), uuid.uuid4()
     headers = {"X-Record-ID": client.push(b"note"), "X-Wrapped-DEK": base64.b64encode(bytes(44)).decode()}
     client.file("PUT", name, b"content", headers | {"Content-Type": "application/octet-stream"})

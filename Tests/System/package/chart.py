@@ -21,8 +21,8 @@ EVERY_GATEWAY = {
 }
 
 
-def values_of_guide():
-    return yaml.safe_load(guide("containers.md", "Kubernetes")[0].split("EOF")[1])
+def values_of_guide(section="Kubernetes"):
+    return yaml.safe_load(guide("containers.md", section)[0].split("EOF")[1])
 
 
 def helm(*arguments, values, code=0):

@@ -5,12 +5,13 @@ import yaml
 
 from ..harness import PATIENCE, ROOT, VARVE, run
 from .chart import CHART, EVERY_GATEWAY, helm, render, values_of_guide
-from .tools import validate_for_kubernetes
+from .tools import from_conda, validate_for_kubernetes
 
 OFF, ON = {"enabled": False}, {"enabled": True, "labels": {"release": "prometheus"}}
 VARIANTS = {
     "default": {},
     "cluster": values_of_guide(),
+    "autoscaling": values_of_guide("Gateways without volumes"),
     "gateways": EVERY_GATEWAY,
     "tls": {"tlsSecretName": "certificate", "gateways": ["kafka"]},
     "placed": {"storage": {"className": "fast"}, "nodeSelector": {"disk": "ssd"}, "podAnnotations": {"team": "data"}},
@@ -37,6 +38,8 @@ def test_objects_are_valid_for_the_oldest_and_newest_kubernetes(values):
         ({"replicas": 2}, "replicas"),
         ({"replica": 3}, "replica"),
         ({"replicas": 3}, "needs secretName"),
+        (VARIANTS["autoscaling"] | {"storage": {"disks": {"a": "1Gi"}}}, "no disks"),
+        (VARIANTS["autoscaling"] | {"config": {"event_log": {"engine": "segments"}}}, "must be in Kafka"),
         ({"image": {}}, "image.repository"),
         ({"config": {"shutdown": {"deadline": "1h"}}}, "grace period"),
     ],
@@ -68,6 +71,23 @@ def test_immutable_fields_are_those_of_the_first_release():
         ],
     }
     assert objects["Service/lake-nodes"]["spec"]["clusterIP"] == "None"
+
+
+def test_gateways_without_volumes_have_a_complete_configuration(folder):
+    for name in ("cluster", "operator", "s3-access", "s3-secret"):
+        (folder / name).write_text(name * 8)
+    (folder / "postgres").write_text("postgres://varve@db/varve")
+    check = [VARVE, "config", "check", "--data", folder / "data"]
+
+    objects = render(VARIANTS["autoscaling"])
+    assert "StatefulSet/lake" not in objects and "replicas" not in objects["Deployment/lake"]["spec"]
+    text = objects["ConfigMap/lake"]["data"]["varve.yaml"]
+    (folder / "chart.yaml").write_text(text.replace("/run/secrets/varve", str(folder)))
+    run([*check, "--config", folder / "chart.yaml"])
+
+    compose = [from_conda("docker-compose"), "-f", ROOT / "ops/container/compose.gateways.yaml", "config"]
+    text = run(compose, env={"KAFKA_BROKERS": "kafka:9092"}).stdout.replace("/run/secrets", str(folder))
+    run(check, env=yaml.safe_load(text)["services"]["gateway"]["environment"])
 
 
 def test_monitoring_has_the_rules_and_scrapes_each_pod_once():

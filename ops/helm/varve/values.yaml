@@ -11,6 +11,15 @@ image:
 # 1, or 3 to 7 for a cluster.
 replicas: 1
 
+# Gateways without volumes, as a Deployment whose size follows the load. `replicas` and `onePodPerHost` then have no effect.
+# They need `config.event_log.kafka`, and the keys `cluster` and `postgres` in the Secret.
+autoscaling:
+  enabled: false
+  minReplicas: 2
+  maxReplicas: 10
+  # The average use that the autoscaler aims at, as a share of `resources.requests.cpu`.
+  cpuPercent: 70
+
 # An existing Secret, whose keys become files in /run/secrets/varve. A cluster needs the key `cluster`.
 secretName: ""
 # An existing Secret of the type kubernetes.io/tls, for the admin port and all gateways.

@@ -29,7 +29,9 @@ package struct ClusterBootstrap: Sendable {
   /// Nil if the node is in a cluster already, or is not meant to be in one.
   package init?(_ configuration: NodeConfiguration) throws {
     let settings = configuration.cluster.bootstrap
-    guard let secret = settings.secret, !configuration.isInCluster else { return nil }
+    guard let secret = settings.secret, !settings.nodes.isEmpty, !configuration.isInCluster else {
+      return nil
+    }
     // The IDs are not known yet, and are not used.
     let id = PeerID(try Ed25519.PrivateKey().publicKey)
     let nodes = try settings.nodes.map { name, address in

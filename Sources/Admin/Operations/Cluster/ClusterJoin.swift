@@ -56,12 +56,6 @@ struct ClusterJoin: Sendable {
         throw response.refusal.failure
       }
       let leadership = try Leadership(encoded: response.leadership)
-      // A first start on a Kafka cluster that was interrupted may have created keys.
-      if configuration.isOnKafka,
-        try JoinFiles.shared.contains(where: { try files.exists(current.data / $0) })
-      {
-        _ = try current.moveAside(JoinFiles.shared)
-      }
       try JoinFiles(unfinished).store(response.files)
       try unfinished.store(node, of: token.cluster)
       try unfinished.store(leadership)

@@ -14,20 +14,18 @@ package import Node
 import NodeTables
 import Observability
 import Projections
-package import Runtime
+import Runtime
 import Sync
 import Topology
 import Volumes
 
 /// Makes a data directory that of a node with `event_log.engine: kafka`, before its first start.
 ///
-/// The right to write to `varve.leader` takes the place of a join token. The cluster's keys never pass through Kafka: a new node gets
-/// them from the leader, and waits for as long as another node may have them.
+/// The right to write to `varve.leader` takes the place of a join token. Only the node that begins the log creates keys. All others
+/// decrypt those in Kafka, and so need no running node.
 package struct KafkaEnrollment: Sendable {
-  /// The silence after which a new node takes the other nodes for stopped.
-  private static let patience = Duration.seconds(20)
-  /// The silence after which no other node is about to begin the log.
-  private static let foundingSilence = Duration.seconds(2)
+  /// The silence after which no other node leads, or is about to begin the log.
+  private static let silence = Duration.seconds(2)
 
   private let configuration: NodeConfiguration
   private let current, unfinished: ClusterDirectory
@@ -40,14 +38,27 @@ package struct KafkaEnrollment: Sendable {
     (current, unfinished) = (
       ClusterDirectory(in: configuration.dataPath), ClusterDirectory(unfinishedIn: configuration.dataPath)
     )
-    guard configuration.isOnKafka, try !current.isOnKafka else { return nil }
+    guard configuration.isOnKafka, try !current.isOnKafka || mustJoinAgain() else { return nil }
+  }
+
+  private func mustJoinAgain() throws -> Bool {
+    try configuration.isReplaceable && current.isOnKafka
+      && current.leadership().roster[current.node().id] == nil
   }
 
   /// Returns false if a signal has asked the process to stop. It blocks the main thread, as `ClusterBootstrap.run` does.
   package func run(report: @escaping @Sendable (String) throws -> Void) throws -> Bool {
     try configuration.checkForStart()
     return try ClusterBootstrap.block {
-      try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
+      try await DataDirectory.withLock(of: current.data) {
+        if try mustJoinAgain() {
+          let aside = try current.moveAside([
+            ReadModelStorage.directoryName, current.log.name, ClusterDirectory.name,
+          ])
+          try report("this node was removed, and joins as a new one; its former data is in \(aside)")
+        }
+        try requireNoOwnEvents()
+      }
       return try await configuration.withKafka { kafka in
         try await TemporaryEventLoop.with { loop in try await repeatSteps(kafka, on: loop, report) }
       }
@@ -78,7 +89,7 @@ package struct KafkaEnrollment: Sendable {
       let obstacle: String
       do {
         if try current.isOnKafka { return true }
-        if try await enter(kafka, on: loop, report) { return true }
+        if try await enter(kafka, on: loop) { return true }
         continue
       } catch let error as KafkaClientError where !error.isDenied {
         obstacle = error.isFenced ? "another node is starting" : "the Kafka cluster is unavailable: \(error)"
@@ -92,9 +103,7 @@ package struct KafkaEnrollment: Sendable {
   }
 
   /// Returns false if it has to begin again.
-  private func enter(_ kafka: KafkaLog, on loop: EventLoop, _ report: (String) throws -> Void) async throws
-    -> Bool
-  {
+  private func enter(_ kafka: KafkaLog, on loop: EventLoop) async throws -> Bool {
     if try await !kafka.hasTopic(kafka.leaderTopic) {
       if try current.exists { throw Self.notMigrated(Self.otherCluster) }
       try await kafka.createLeaderTopic()
@@ -103,26 +112,16 @@ package struct KafkaEnrollment: Sendable {
       if try current.exists { return try await adopt(follower.installation) }
       var (heartbeats, heard): (Int, MonotonicInstant?) = (0, nil)
       let began = time.monotonic
-      var hasReported = false
       while !ClusterBootstrap.isAskedToStop {
         let now = time.monotonic
         if exchange(&heartbeats, with: follower.heartbeats) != follower.heartbeats { heard = now }
         if let installation = follower.installation {
           try installation.requireOpen()
           if heard == now { return try await join(installation, kafka, on: loop) }
-          let holders = try keyHolders(in: installation.leadership.roster)
-          if holders.isEmpty, now.since(heard ?? began) >= Self.patience {
-            return try await admitItself(to: installation, kafka, on: loop) { try report("warning: \($0)") }
+          if now.since(heard ?? began) >= Self.silence {
+            return try await admitItself(to: installation, kafka, on: loop)
           }
-          if now.since(heard ?? began) >= Self.foundingSilence, !exchange(&hasReported, with: true) {
-            let advice =
-              holders.isEmpty
-              ? ""
-              : "; start \(holders.joined(separator: " or ")), or run `varve recover` here if their data directories are lost"
-            try report(
-              "waiting for the cluster: no node leads that could give this one the cluster's keys\(advice)")
-          }
-        } else if heard.map({ now.since($0) >= Self.foundingSilence }) ?? true {
+        } else if heard.map({ now.since($0) >= Self.silence }) ?? true {
           return try await found(in: kafka, on: loop)
         }
         try await follower.advance()
@@ -131,28 +130,21 @@ package struct KafkaEnrollment: Sendable {
     }
   }
 
-  /// The names of the nodes that may have the cluster's keys: all but the one whose place this node takes.
-  private func keyHolders(in roster: Roster) throws -> [String] {
-    let own = try unfinished.has(.key) ? PeerID(unfinished.key().publicKey) : nil
-    return roster.nodes.filter { $0.id != own && $0.name != configuration.cluster.nodeName }.map(\.name)
+  private func keys(of installation: Installation) throws -> [JoinResponse.File] {
+    try configuration.sealedKeys().open(installation.sealedKeys, of: installation.cluster)
   }
 
-  /// Enters without the keys of the other nodes, since the operator says that their data directories are lost.
-  package func recover(on loop: EventLoop, warn: (String) throws -> Void) async throws {
-    try await DataDirectory.withLock(of: current.data) { try requireNoOwnEvents() }
-    try await configuration.withKafka { kafka in
-      guard try await kafka.hasTopic(kafka.leaderTopic),
-        let installation = try await kafka.withLeaderTopic({ $0.installation })
-      else {
-        throw CommandFailure(
-          .data, "the Kafka cluster has no log to recover",
-          hint: "check event_log.kafka; if that cluster is lost, add --from-backup")
+  /// Any one of the nodes that accept a connection.
+  private func runningNode(in roster: Roster, on loop: EventLoop) async -> Roster.Node? {
+    await withTaskGroup(of: Roster.Node?.self) { group in
+      for node in roster.nodes {
+        group.addTask {
+          await ClusterFounding.firstResponding(of: [node.address], on: loop) == nil ? nil : node
+        }
       }
-      try installation.requireOpen()
-      try await ClusterFounding(configuration, on: loop).requireStopped(installation.leadership.roster.nodes)
-      guard try await admitItself(to: installation, kafka, on: loop, warn) else {
-        throw CommandFailure(.data, "another node has started meanwhile", hint: "`varve serve` joins it")
-      }
+      defer { group.cancelAll() }
+      for await case let node? in group { return node }
+      return nil
     }
   }
 
@@ -172,6 +164,7 @@ package struct KafkaEnrollment: Sendable {
         .data, "this node is a witness or was removed, so it is not among those on the Kafka cluster",
         hint: "to let it join, start it with an empty data directory")
     }
+    _ = try keys(of: installation)
     try await DataDirectory.withLock(of: current.data) { try current.moveToKafka(installation) }
     return true
   }
@@ -179,6 +172,12 @@ package struct KafkaEnrollment: Sendable {
   private func join(_ installation: Installation, _ kafka: KafkaLog, on loop: EventLoop) async throws -> Bool
   {
     let (value, invitation) = (installation.leadership, try Ed25519.PrivateKey())
+    let received = try keys(of: installation)
+    // The heartbeat may be that of a node that is admitting itself.
+    guard await runningNode(in: value.roster, on: loop) != nil else {
+      let addresses = value.roster.nodes.map { "\($0.address)" }.joined(separator: ", ")
+      throw ReplicationError("no node can be reached at \(addresses)")
+    }
     var id = PeerID(invitation.publicKey)
     if try unfinished.has(.key) {
       // If an earlier attempt has not had its effect, a new key gets the leader's refusals at once.
@@ -187,18 +186,24 @@ package struct KafkaEnrollment: Sendable {
     }
     let node = try await configuration.newNode(id, in: value.roster, on: loop)
     try await kafka.announce(PeerID(invitation.publicKey), at: node.address)
+    // The heartbeat may also be that of a candidate.
+    let leader = value.roster.nodes.filter { $0.id == value.leader.node }
+    let others = value.roster.nodes.filter { $0.id != value.leader.node && $0.id != id }
     let token = JoinToken(
       cluster: installation.cluster, key: invitation,
       expires: Timestamp(nanoseconds: time.wall.nanoseconds + 600_000_000_000),
-      nodes: value.roster.nodes.filter { $0.id == value.leader.node })
-    try await DataDirectory.withLock(of: current.data) { try moveEmptyLogAside() }
+      nodes: leader + others.suffix(JoinToken.nodesMaximum - 1))
+    try await DataDirectory.withLock(of: current.data) {
+      try moveEmptyLogAside()
+      try JoinFiles(unfinished).storeFromKafka(received)
+    }
     let request = ReplicationAPI.Joining(
       token: try token.text(), advertise: node.address.description, name: node.name,
       replace: configuration.cluster.nodeName != nil)
     do {
       _ = try await ClusterJoin(configuration, token: request.token).run(request, on: loop)
     } catch let failure as CommandFailure where [.data, .unavailable].contains(failure.code) {
-      throw ReplicationError("joining \(token.nodes.map(\.name).joined()) failed: \(failure)")
+      throw ReplicationError("joining \(value.roster.name(of: value.leader.node)) failed: \(failure)")
     }
     return true
   }
@@ -208,8 +213,12 @@ package struct KafkaEnrollment: Sendable {
       let value = Leadership(
         founder: Leadership.Member(replica: .zero, node: node.id), generation: UUID.random(),
         roster: Roster(name: configuration.files.cluster, nodes: [node]))
+      try JoinFiles(unfinished).createKeys(for: configuration)
+      try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
+      let (cluster, created) = (UUID.random(), try JoinFiles(unfinished).collectForKafka())
       let installation = Installation(
-        cluster: UUID.random(), phase: .open, leadership: value, began: time.wall)
+        cluster: cluster, phase: .open, leadership: value, began: time.wall,
+        sealedKeys: try configuration.sealedKeys().seal(created, of: cluster))
       // The operator can still choose another prefix, since the data directory does not belong to this log yet.
       try await transfer.requireUnused([
         TopologyDomain().topic, AccessDomain().topic, SyncDomain().topic, VolumesDomain().topic,
@@ -220,24 +229,27 @@ package struct KafkaEnrollment: Sendable {
     }
   }
 
-  private func admitItself(
-    to installation: Installation, _ kafka: KafkaLog, on loop: EventLoop, _ report: (String) throws -> Void
-  ) async throws -> Bool {
-    let hasEntered = try await enterAlone(kafka, expecting: installation, on: loop) { node, transfer in
+  private func admitItself(to installation: Installation, _ kafka: KafkaLog, on loop: EventLoop) async throws
+    -> Bool
+  {
+    let received = try keys(of: installation)
+    // That node is about to lead, or has a reason not to, such as records that Kafka has lost.
+    if let node = await runningNode(in: installation.leadership.roster, on: loop) {
+      throw ReplicationError("\(node.name) is running at \(node.address), but no node leads yet")
+    }
+    return try await enterAlone(kafka, expecting: installation, on: loop) { node, transfer in
       var new = installation
       new.leadership.roster.nodes.removeAll { $0.id == node.id || $0.name == node.name }
+      guard new.leadership.roster.nodes.count < Roster.nodesMaximumOnKafka else {
+        throw ReplicationError("the cluster is full; set cluster.node to the name of a node that is gone")
+      }
+      try JoinFiles(unfinished).storeFromKafka(received)
       new.leadership.roster.nodes.append(node)
       new.leadership.leader = Leadership.Member(replica: .zero, node: node.id)
       (new.leadership.inSync, new.leadership.version) = ([new.leadership.leader], new.leadership.version + 1)
       try await transfer.commit(new)
       return new
     }
-    guard hasEntered else { return false }
-    try report(
-      "this node has joined alone, and has created the keys that it lacked; if the cluster has principals, "
-        + "mounts or a federation key, give them new secrets, or restore a backup"
-    )
-    return true
   }
 
   /// Enters without the help of a leader, unless another node has changed the installation.
@@ -256,8 +268,6 @@ package struct KafkaEnrollment: Sendable {
         guard transfer.installation == expected else { return false }
         let installation = try await commit(node, transfer)
         try moveEmptyLogAside()
-        try JoinFiles(current).createKeys(for: configuration)
-        try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
         try unfinished.store(node, of: installation.cluster)
         try unfinished.moveToKafka(installation)
         try unfinished.finish(keys: SharedKey.allCases)

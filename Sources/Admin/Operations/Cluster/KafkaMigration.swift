@@ -87,6 +87,7 @@ package struct KafkaMigration {
     try afterwards.checkCombinations()
     try LogDirectories(data: directory.data).requireLog()
     return try await run { kafka, found, loop in
+      let sealedKeys = try configuration.sealedKeys()
       if let found, found.phase == .open {
         guard try isOwn(found) else {
           throw CommandFailure(
@@ -114,7 +115,7 @@ package struct KafkaMigration {
         try await transfer.requireUnused(topics)
         if try !directory.exists { try await becomeCluster(on: loop) }
         return try await withLog(on: loop) { log in
-          let installation = try newInstallation(of: log)
+          let installation = try newInstallation(of: log, sealedKeys)
           // From here on the log must not go on by itself.
           try directory.storeKafkaTime(installation.began)
           try await commitAll(of: log)
@@ -159,7 +160,7 @@ package struct KafkaMigration {
       advertised: node.address.description, nodeName: node.name)
   }
 
-  private func newInstallation(of log: EventLog) throws -> Installation {
+  private func newInstallation(of log: EventLog, _ sealedKeys: SealedKeys) throws -> Installation {
     guard let replica = log.replica else { preconditionFailure("the log is replicated") }
     var value = try directory.leadership()
     value.leader = Leadership.Member(replica: replica.replica, node: try directory.node().id)
@@ -168,8 +169,10 @@ package struct KafkaMigration {
     // If the other nodes have gone on by themselves, their epochs show that their records are different ones.
     if value.roster.nodes.count > 1 { value.epoch += Leadership.recoveryEpochs }
     value.version += Leadership.recoveryVersions
+    try directory.repair(keys: SharedKey.allCases, logger: .disabled)
     return Installation(
-      cluster: replica.cluster, phase: .importing, leadership: value, began: SystemTime().wall)
+      cluster: replica.cluster, phase: .importing, leadership: value, began: SystemTime().wall,
+      sealedKeys: try sealedKeys.seal(JoinFiles(directory).collectForKafka(), of: replica.cluster))
   }
 
   /// As a new leader does. The high watermarks may be behind the records that were acknowledged.

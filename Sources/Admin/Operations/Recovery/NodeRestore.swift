@@ -46,7 +46,7 @@ package struct NodeRestore {
       )
     }
     if source.last.source == .cluster {
-      self.configuration.files = configuration.filesInCluster
+      self.configuration.files = self.configuration.filesInCluster
       // One node may have too few disks for any parity. The cluster adds it when the others have joined.
       self.configuration.files.parityChunksMinimum = 0
     }

@@ -16,9 +16,13 @@ package struct Installation: Hashable, Sendable {
   package var leadership: Leadership
   /// The time at which the log came to the Kafka cluster.
   package let began: Timestamp
+  /// The key files of the nodes, encrypted with a secret that Kafka does not have.
+  package var sealedKeys: ByteBuffer
 
   /// The time is kept in whole seconds.
-  package init(cluster: UUID, phase: Phase, leadership: Leadership, began: Timestamp) {
+  package init(cluster: UUID, phase: Phase, leadership: Leadership, began: Timestamp, sealedKeys: ByteBuffer)
+  {
+    self.sealedKeys = sealedKeys
     (self.cluster, self.phase, self.leadership) = (cluster, phase, leadership)
     self.began = Timestamp(seconds: began.seconds, nanoseconds: 0) ?? began
   }
@@ -129,14 +133,14 @@ extension Installation {
     }
     self.init(
       cluster: try UUID(field: message.cluster), phase: phase,
-      leadership: try Leadership(encoded: message.leadership), began: began)
+      leadership: try Leadership(encoded: message.leadership), began: began, sealedKeys: message.sealedKeys)
   }
 
   fileprivate func message() throws -> Varve_KafkaLog_V1_Installation {
     var message = Varve_KafkaLog_V1_Installation()
     message.phase = phase == .open ? .open : phase == .importing ? .importing : .closed
     (message.cluster, message.leadership) = (cluster.field, try leadership.encoded())
-    message.began = began.seconds
+    (message.began, message.sealedKeys) = (began.seconds, sealedKeys)
     return message
   }
 }

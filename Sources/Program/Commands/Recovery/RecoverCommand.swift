@@ -99,8 +99,6 @@ struct RecoverCommand: DataCommand {
       try await restore(configuration, from: source, survey.remains, keepsDisks: keepsDisks, console)
     case (.restore, nil): preconditionFailure("only a plan with a backup restores")
     case (.continueAlone, _): try await continueAlone(configuration, console)
-    case (.returnToKafka, _):
-      try await returnToKafka(configuration, from: source?.withLastCompleteBackup(), console)
     case (.complete, _):
       try await complete(configuration, from: source?.withLastCompleteBackup(), survey.remains, console)
     }
@@ -176,28 +174,6 @@ struct RecoverCommand: DataCommand {
       Self.contentAdvice,
     ]
     try show(next.map { ("next", $0) }, console)
-  }
-
-  private func returnToKafka(
-    _ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console
-  ) async throws {
-    try show(
-      [
-        (
-          "plan",
-          "take the log from the Kafka cluster; this is right only if no other node still has its data directory"
-        ),
-        source == nil
-          ? ("lost", "the keys, which only a backup has") : ("plan", "restore the keys from the backup"),
-      ], console)
-    guard try ask(console) else { return }
-    if let source { try await LostKeys(of: configuration, in: source).restore() }
-    try await TemporaryEventLoop.with { loop in
-      try await KafkaEnrollment(configuration)?.recover(on: loop) {
-        if source == nil { try console.note($0) }
-      }
-    }
-    try show([("next", "start all nodes"), ("next", Self.contentAdvice)], console)
   }
 
   private func complete(

@@ -26,6 +26,15 @@ logging: {format: json}
 shutdown:
   drain_delay: {{ .Values.shutdown.drainDelaySeconds }}s
   deadline: {{ .Values.shutdown.deadlineSeconds }}s
+{{- if .Values.autoscaling.enabled }}
+{{- $_ := required "autoscaling needs secretName, a Secret with the keys `cluster` and `postgres`" .Values.secretName }}
+event_log: {engine: kafka}
+cluster:
+  bootstrap: {secret_file: /run/secrets/varve/cluster}
+projections:
+  store: postgres
+  postgres: {connection_file: /run/secrets/varve/postgres}
+{{- else }}
 files:
   listen: 127.0.0.1:4010
   {{- with .Values.storage.disks }}
@@ -47,6 +56,7 @@ cluster:
       {{- end }}
 {{- end }}
 {{- end }}
+{{- end }}
 
 {{- define "varve.config" -}}
 {{- if hasKey .Values.config "shutdown" }}
@@ -63,6 +73,14 @@ cluster:
   {{- end }}
 {{- end }}
 {{- $_ := mergeOverwrite $config .Values.config }}
+{{- if .Values.autoscaling.enabled }}
+  {{- if or .Values.storage.disks (dig "files" "disks" "" $config) (dig "files" "disk_root" "" $config) }}
+    {{- fail "with autoscaling the pods keep nothing, so they can have no disks" }}
+  {{- end }}
+  {{- if or (ne $config.event_log.engine "kafka") (ne $config.projections.store "postgres") }}
+    {{- fail "with autoscaling the log must be in Kafka, and the tables in PostgreSQL" }}
+  {{- end }}
+{{- end }}
 {{- /* An entry without ports applies to each port that the entries of config.tls do not name. */}}
 {{- if .Values.tlsSecretName }}
   {{- $entry := dict "certificate_file" "/run/secrets/tls/tls.crt" "key_file" "/run/secrets/tls/tls.key" }}

@@ -26,8 +26,15 @@ struct Varve_KafkaLog_V1_Installation: Protobuf.Message {
   /// The time at which the log came to the Kafka cluster, in seconds since 1970.
   var began: Int64 = 0
 
+  /// The key files of the nodes, encrypted with cluster.bootstrap.secret.
+  var sealedKeys: ByteBuffer {
+    get { self._sealedKeys ?? ByteBuffer() }
+    set { self._sealedKeys = newValue.isEmpty ? nil : newValue }
+  }
+
   private var _cluster: ByteBuffer?
   private var _leadership: ByteBuffer?
+  private var _sealedKeys: ByteBuffer?
 
   init() {}
 
@@ -69,6 +76,7 @@ struct Varve_KafkaLog_V1_Installation: Protobuf.Message {
     .plain(2, Varve_KafkaLog_V1_Installation.Phase.self, MemoryLayout<Self>.offset(of: \.phase)),
     .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._leadership)),
     .plain(4, .int64, MemoryLayout<Self>.offset(of: \.began)),
+    .plain(5, .bytes, MemoryLayout<Self>.offset(of: \._sealedKeys)),
   ])
 }
 

@@ -1,17 +1,20 @@
 {{- $scheme := .Values.tlsSecretName | empty | ternary "HTTP" "HTTPS" }}
+{{- $isStateless := .Values.autoscaling.enabled }}
 {{- $claims := dict "data" .Values.storage.size }}
 {{- range $name, $size := .Values.storage.disks }}{{ $_ := set $claims (print "disk-" $name) $size }}{{ end -}}
 apiVersion: apps/v1
-kind: StatefulSet
+kind: {{ ternary "Deployment" "StatefulSet" $isStateless }}
 metadata:
   name: {{ .Release.Name }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
 spec:
+  {{- if not $isStateless }}
   replicas: {{ .Values.replicas }}
   serviceName: {{ .Release.Name }}-nodes
   # No node of a cluster becomes ready alone. Upgrades still replace one pod at a time.
   podManagementPolicy: Parallel
+  {{- end }}
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "varve.selector" . | nindent 6 }}
@@ -29,7 +32,14 @@ spec:
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
-      {{- if .Values.onePodPerHost }}
+      {{- if $isStateless }}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "varve.selector" . | nindent 14 }}
+      {{- else if .Values.onePodPerHost }}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -50,7 +60,7 @@ spec:
           args: [serve, --quiet]
           env:
             - {name: VARVE_CONFIG, value: /etc/varve/varve.yaml}
-            {{- if gt (int .Values.replicas) 1 }}
+            {{- if or $isStateless (gt (int .Values.replicas) 1) }}
             - name: VARVE_CLUSTER_NODE
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             {{- end }}
@@ -102,6 +112,9 @@ spec:
         {{- with .Values.tlsSecretName }}
         - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
         {{- end }}
+  {{- if $isStateless }}
+        - {name: data, emptyDir: {sizeLimit: {{ .Values.storage.size }}}}
+  {{- else }}
   # Kubernetes refuses any change here, so the claims have no labels with a version.
   volumeClaimTemplates:
     {{- range $name, $size := $claims }}
@@ -113,3 +126,4 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
     {{- end }}
+  {{- end }}
