@@ -19,7 +19,7 @@ from confluent_kafka.admin import AdminClient
 from ..clients import sync_client_peer as sync
 from ..cluster.history import TOPIC, History, LogClient
 from ..cluster.test_services import on_leader, succeed, values
-from ..harness import PATIENCE, ROOT, Cluster, Node, Process, free_port, wait
+from ..harness import PATIENCE, Cluster, Node, free_port, wait
 from ..harness.cluster import ETCD, KAFKA_SECRET, secret_of
 from ..harness.ports import free_ports
 from ..harness.postgres import Postgres

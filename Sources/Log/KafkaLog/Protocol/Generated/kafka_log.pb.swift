@@ -136,6 +136,9 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
   /// The offset after the last batch of an idempotent producer.
   var producersEnd: Int64 = 0
 
+  /// For each first byte of the SHA-256 of a key, the most parts that a record has had. Empty until a record with a key is split.
+  var partCounts: [UInt32] = []
+
   private var _topicID: ByteBuffer?
 
   init() {}
@@ -154,6 +157,7 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
     .plain(12, .int64, MemoryLayout<Self>.offset(of: \.totalBytes)),
     .plain(13, .int64, MemoryLayout<Self>.offset(of: \.latestTimestamp)),
     .plain(14, .int64, MemoryLayout<Self>.offset(of: \.producersEnd)),
+    .packed(15, .uint32, MemoryLayout<Self>.offset(of: \.partCounts)),
   ])
 }
 
