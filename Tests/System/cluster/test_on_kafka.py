@@ -58,6 +58,13 @@ def kill_all(group, history):
         node.kill()
 
 
+def pause_leader_until_replaced(group, history):
+    leader, followers = group.leader(), group.followers()
+    signal_with_etcd(leader, signal.SIGSTOP)
+    group.leader(among=followers)
+    signal_with_etcd(leader, signal.SIGCONT)
+
+
 def cut_leader_off_kafka(nodes, history):
     leader, followers = nodes.leader(), nodes.followers()
     nodes.network.drop(leader.machine, types.SimpleNamespace(address=nodes.network.address))
