@@ -68,7 +68,8 @@ public final class KafkaLog: Sendable {
 
   /// - Parameter prefetches: false to look at single records.
   func consumer(prefetches: Bool = true) throws(KafkaClientError) -> KafkaConsumer {
-    let limits = [("max.partition.fetch.bytes", "16384"), ("queued.min.messages", "1")]
+    // The queue keeps its size, because librdkafka stops fetching for a second whenever the queue is full.
+    let limits = [("max.partition.fetch.bytes", "16384")]
     return try KafkaConsumer(
       configuration.client.with(prefetches ? [] : limits), group: "varve.\(leaderTopic)")
   }

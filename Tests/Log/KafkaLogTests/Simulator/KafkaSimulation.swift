@@ -133,6 +133,27 @@ final class KafkaSimulation {
       kafka.writeMarkers()
       for _ in 0..<10_000 where !isLeader(node) { try follow(node) }
       guard isLeader(node) else { throw Violation(text: "a node cannot lead") }
+      if let bounds = node.process.bounds[Self.plain], bounds.first < bounds.end { try readUncached(bounds) }
+    }
+  }
+
+  /// Any range can be read without a copy, whatever aborted transactions and deletions have left in Kafka.
+  private func readUncached(_ bounds: PartitionBounds) throws {
+    let start = Int64.random(in: bounds.first..<bounds.end, using: &random)
+    let end = Int64.random(in: start + 1...bounds.end, using: &random)
+    let stored = kafka.committed(in: Self.plain)
+    var search = StampSearch(bounds) { $0.offset < start }
+    while let next = search.next {
+      guard let found = stored.first(where: { $0.offset >= next }), let stamp = RecordStamp(of: found.record)
+      else { throw Violation(text: "Kafka ends before the bounds") }
+      search.take(StampSearch.Probe(kafka: next...found.offset, offset: stamp.offset, totals: stamp.totals))
+    }
+    var reader = PartitionImport.reading(ids[Self.plain], from: start, at: search.place.kafka, bounds)
+    for record in stored { try reader.take(record, bounds) }
+    let records = try reader.takeBatches(before: end).flatMap { try $0.records() }.map(\.record)
+    guard search.place.offset == start, records == (start..<end).compactMap({ committed[Self.plain][$0] })
+    else {
+      throw Violation(text: "a read from Kafka returns other records than the log has")
     }
     kafka.compact(Self.compacted, removesTombstones: true)
     let stamps = kafka.committed(in: Self.compacted).compactMap { RecordStamp(of: $0.record) }
