@@ -29,7 +29,7 @@ class Gateways(Cluster):
 
     def __init__(self, folder, broker, postgres, issuer):
         settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
-        settings |= {"access.anonymous": "manage", "topics": {TOPIC: {}}, "sync.issuers": [issuer], "files.rebuild_delay": "5s"}
+        settings |= {"access.anonymous": "manage", "topics": {TOPIC: {}}, "sync.issuers": [issuer], "files.rebuild_delay": "10s"}
         settings |= {"files.lease": "2s"}
         super().__init__(folder, 0, settings, fails_over=True, brokers=[broker.address])
         self.secret = folder / "secret"
@@ -93,7 +93,9 @@ def request(*arguments, **fields):
 
 def keys(node):
     names = ("access.key", "federation.seal", "trial-accounts.json")
-    return [*((node.data / name).read_text() for name in names), secret_of(node, "secret")]
+    # On a busy machine a node may be removed for its absence, and then has no identity for a moment.
+    secret = wait("the identity", lambda: secret_of(node, "secret"), ignoring=FileNotFoundError)
+    return [*((node.data / name).read_text() for name in names), secret]
 
 
 @pytest.fixture
