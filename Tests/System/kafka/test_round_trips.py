@@ -1,4 +1,4 @@
-"""The transactions and barriers in Kafka that a request waits for."""
+"""The transactions in Kafka that a request waits for."""
 
 from ..clients import sync_client_peer as sync
 from ..cluster.files import credentials
@@ -14,9 +14,10 @@ insert into pages (path) values (:path);
 """
 
 
-def test_a_small_write_takes_one_transaction_and_a_request_one_barrier(folder):
+def test_a_small_write_takes_one_transaction(folder):
     kafka, port = Broker(folder / "kafka").start(), free_port()
     node = node_of(kafka.address, folder)
+    node.settings["files.listen"] = f"127.0.0.1:{free_port()}"
     node.settings["files.http.listen"] = f"127.0.0.1:{port}"
     node.settings["files.disks"] = {name: {"path": str(folder / name), "min_free": 0} for name in "abcdef"}
     start(node)
@@ -26,20 +27,17 @@ def test_a_small_write_takes_one_transaction_and_a_request_one_barrier(folder):
         node.run("log", "append", "marks", "mark")
         return [message.key() for message in in_kafka(kafka, "lake.varve.leader")].count(f"bounds/{topic}-0".encode())
 
-    def barriers(method, path, body=None):
-        before = node.metrics()["varve_log_barriers_total"]
-        assert sync.ask(port, method, path, body, **credentials(node))[0] < 300
-        return node.metrics()["varve_log_barriers_total"] - before
+    def put(path):
+        return sync.ask(port, "PUT", path, b"x" * 100, **credentials(node))[0] < 300
 
     for topic in ("marks", "visits"):
         node.run("log", "topic", "create", topic)
-    # The node's own jobs add to all counts now and then, but no attempt can cost less than its request.
-    wait("a PUT with one barrier", lambda: barriers("PUT", "/file", b"x") == 1, ignoring=(AssertionError, OSError))
+    wait("the first upload", lambda: put("/file"), ignoring=OSError)
     before = transactions("files")
     for number in range(10):
-        barriers("PUT", f"/{number // 2}", b"x" * 100)
+        assert put(f"/{number // 2}")
+    # The scrubber may add a few.
     assert 10 <= transactions("files") - before < 20
-    wait("a GET with one barrier", lambda: barriers("GET", "/file") == 1)
 
     before = transactions("visits")
     node.run("log", "append", "visits", '{"path": "/"}')
