@@ -29,8 +29,8 @@ final class KafkaTerm: @unchecked Sendable {
   /// The partitions that may have something to send, in turn.
   private var pending: [PartitionID] = []
   private var isPending: Set<PartitionID> = []
-  /// The callers of `passBarrier` that wait for the next request, each with the writer's `closing` at its call.
-  private var barriers: [(waiter: Waiter<Bool>, closing: Int)] = []
+  /// The callers of `passBarrier` that wait for the next request.
+  private var barriers: [Waiter<Bool>] = []
   /// Partitions whose records Kafka has committed, and that may not have synced them yet.
   private var unsynced: [PartitionID: (partition: Partition, end: Int64)] = [:]
   private let changed: AsyncCondition
@@ -87,13 +87,12 @@ final class KafkaTerm: @unchecked Sendable {
 
   private func end() {
     isOver = true
-    for (waiter, _) in exchange(&barriers, with: []) { waiter.resume(returning: false) }
+    for waiter in exchange(&barriers, with: []) { waiter.resume(returning: false) }
   }
 
   /// Sends the records whose callers have not waited, and asks a node to take over. Nothing is sent afterwards.
   func handOver(to preferred: PeerID?) async throws {
-    // The first barrier may pass with a transaction that has begun before those records were written.
-    guard await passBarrier(), await passBarrier() else { return }
+    guard await passBarrier() else { return }
     end()
     let others = installation.leadership.inSync.map(\.node).filter(replicator.peers.connectedPeers.contains)
     // Even without a successor, since the next leader would have to wait for the abort of an open transaction.
@@ -114,7 +113,7 @@ final class KafkaTerm: @unchecked Sendable {
   func passBarrier() async -> Bool {
     let hasPassed = await suspend { (waiter: Waiter<Bool>) in
       if isOver { return waiter.resume(returning: false) }
-      barriers.append((waiter, writer.closing.withLock { $0 }))
+      barriers.append(waiter)
       changed.wake()
     }
     // Followers may show these records already.
@@ -135,11 +134,10 @@ final class KafkaTerm: @unchecked Sendable {
         _ = await changed.wait(until: heartbeat)
         continue
       }
-      let waiters = exchange(&barriers, with: []).map(\.waiter)
+      let waiters = exchange(&barriers, with: [])
       do {
         if try await send(isForced: now >= heartbeat) {
           heartbeat = now.advanced(by: Self.heartbeatInterval)
-          passJoinedBarriers()
         } else if !waiters.isEmpty {
           try await writer.probe()
         }
@@ -150,20 +148,6 @@ final class KafkaTerm: @unchecked Sendable {
         return stepDown(isFenced ? "another node has taken over" : "a transaction in Kafka failed: \(error)")
       }
     }
-  }
-
-  /// Spares the callers that have come during a transaction the wait for another one.
-  private func passJoinedBarriers() {
-    let joined = barriers.prefix { $0.closing < writer.committed }
-    if joined.isEmpty { return }
-    // A request to delete records is acknowledged after a barrier, so Kafka must have the deletion by then.
-    replicator.drainInbox()
-    for id in pending {
-      guard let partition = existing(id), let bounds = writer.bounds[id] else { continue }
-      if partition.progress.deletedBefore > bounds.deletedBefore { return }
-    }
-    barriers.removeFirst(joined.count)
-    for (waiter, _) in joined { waiter.resume(returning: true) }
   }
 
   /// Returns false if there was nothing to commit.

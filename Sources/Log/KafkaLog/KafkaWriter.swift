@@ -35,10 +35,6 @@ final class KafkaWriter: @unchecked Sendable {
   /// The time at which the running transaction began.
   private(set) var busySince: MonotonicInstant?
   private(set) var failure: (any Error)?
-  /// The number of transactions that are committed.
-  private(set) var committed = 0
-  /// The number of transactions that have begun their last write to `varve.leader`. That write is as good as a `probe`.
-  let closing = LockedValue(0)
 
   private let producer: KafkaProducer
   private let time: any TimeSource
@@ -128,7 +124,6 @@ final class KafkaWriter: @unchecked Sendable {
       return result
     }
     @Sendable func following(_ offsets: [Int64]) throws(KafkaClientError) -> [KafkaMessage] {
-      closing.withLock { $0 += 1 }
       do {
         return try (delivered(at: offsets).map(LeaderRecord.bounds) + changes).map(kafka.message)
       } catch {
@@ -148,7 +143,6 @@ final class KafkaWriter: @unchecked Sendable {
     }
     for (partition, new) in try delivered(at: offsets) { bounds[partition] = new }
     end = offsets[offsets.count - 1] + 1
-    committed += 1
     if !transaction.isEmpty { changesEnd = end }
   }
 
