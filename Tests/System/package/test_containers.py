@@ -59,7 +59,7 @@ def assert_hidden(secrets, containers):
 def test_image(image, folder, hosts):
     size = int(run(["du", "--summarize", "--bytes", image.root]).stdout.split()[0])
     print(f"the image has {size / 1e6:.0f} MB")
-    assert size < 210_000_000
+    assert size < 200_000_000
     assert image.settings["Labels"]["org.opencontainers.image.revision"] == "abc"
     found = {str(path.relative_to(image.root)) for path in (image.root / "usr").rglob("librdkafka*")}
     assert found == {"usr/lib/varve/librdkafka.so.1", "usr/share/varve/librdkafka-licenses.txt"}
