@@ -14,7 +14,7 @@ struct RecordSplitter {
   static let partsMaximum = contentBytesMaximum / partBytes + 1
   /// The bounds cannot list every key that has parts, so they have one number for each group of keys.
   static let keyGroups = 256
-  /// Tells other programs to skip a record, or to join it.
+  /// The header by which other programs recognize a part.
   private static let headerKey = "varve_part"
 
   var partBytes = Self.partBytes

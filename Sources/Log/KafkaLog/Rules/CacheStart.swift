@@ -1,6 +1,6 @@
 import Log
 
-/// What a follower does about the records that Kafka has before the node's own, before it copies a partition.
+/// A follower's plan for the records of a partition that lie before those on its disk.
 enum CacheStart: Equatable {
   /// The disk has all records from Kafka's first one on, or is about to get them.
   case whole

@@ -114,7 +114,7 @@ extension FileRequest {
     return response(toStoring: file, as: entry)
   }
 
-  /// Does the work of `stage` and `replaceContent` with one command.
+  /// Combines `stage` and `replaceContent` in one command.
   private func store(_ content: ByteBuffer, through staged: StagedFile) async throws -> HTTPResponse {
     let entry = try await writableEntry()
     try server.checkNotRevoked(user)
