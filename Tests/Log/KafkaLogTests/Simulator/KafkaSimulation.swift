@@ -135,6 +135,12 @@ final class KafkaSimulation {
       guard isLeader(node) else { throw Violation(text: "a node cannot lead") }
       if let bounds = node.process.bounds[Self.plain], bounds.first < bounds.end { try readUncached(bounds) }
     }
+    kafka.compact(Self.compacted, removesTombstones: true)
+    let stamps = kafka.committed(in: Self.compacted).compactMap { RecordStamp(of: $0.record) }
+    let closed = Set(stamps.filter { $0.part?.number ?? 0 == 0 }.map(\.offset))
+    guard stamps.allSatisfy({ closed.contains($0.offset) }) else {
+      throw Violation(text: "compaction leaves parts of a replaced record")
+    }
   }
 
   /// Any range can be read without a copy, whatever aborted transactions and deletions have left in Kafka.
@@ -154,12 +160,6 @@ final class KafkaSimulation {
     guard search.place.offset == start, records == (start..<end).compactMap({ committed[Self.plain][$0] })
     else {
       throw Violation(text: "a read from Kafka returns other records than the log has")
-    }
-    kafka.compact(Self.compacted, removesTombstones: true)
-    let stamps = kafka.committed(in: Self.compacted).compactMap { RecordStamp(of: $0.record) }
-    let closed = Set(stamps.filter { $0.part?.number ?? 0 == 0 }.map(\.offset))
-    guard stamps.allSatisfy({ closed.contains($0.offset) }) else {
-      throw Violation(text: "compaction leaves parts of a replaced record")
     }
   }
 
