@@ -17,6 +17,8 @@ let rules: [SwiftSetting] = [
 /// The quick profile optimizes only these modules, through which every byte passes. scripts/build chooses the profile.
 let alwaysOptimized: Set = ["Core", "ErasureCoding", "HTTP", "JSON", "Protobuf", "Runtime"]
 let isQuick = Context.environment["VARVE_PROFILE"] == "quick"
+/// CI does without debug information, which does not change the code.
+let hasDebugInformation = !isQuick && Context.environment["DEBUG_INFO"] != "0"
 
 /// The test targets of `make test` and of a plain `swift test`: the rules of the log, replication, the engine and each domain.
 let basicTests = [
@@ -55,7 +57,7 @@ func settings(_ name: String, _ optimization: Optimization, isForTests: Bool = f
   if isQuick { flags.append("-DQUICK") }
   // Debug information takes another eighth, and an unoptimized check that fails names its line without it. SwiftPM puts `-g` after
   // our flags, so only an option of the frontend overrides it.
-  if isQuick || isForTests { flags += ["-Xfrontend", "-gnone"] }
+  if !hasDebugInformation || isForTests { flags += ["-Xfrontend", "-gnone"] }
   // Otherwise a second compiler process checks the module's types again, to emit its interface a little sooner.
   if optimization == .off { flags.append("-no-emit-module-separately-wmo") }
   if testable.contains(name) { flags.append("-enable-testing") }

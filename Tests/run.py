@@ -33,8 +33,8 @@ JOBS_MAXIMUM = min(4 * len(CORES), 24)
 # The compiler takes all the time that tests leave, so further jobs would only slow each other down. A slower test costs more CPU,
 # since its nodes and clients poll for longer.
 JOBS_WHILE_COMPILING = min(2 * len(CORES) + 1, JOBS_MAXIMUM)
-# What a job uses on average, as the table of a run shows.
-CORES_OF_A_JOB = 0.35
+# What a job uses while its nodes only wait.
+CORES_OF_A_JOB = 0.2
 # SwiftPM's threads raise their priority again if they may, as those of root do.
 LOW_PRIORITY = ["nice", *(["setpriv", "--bounding-set=-sys_nice", "--inh-caps=-sys_nice"] if os.geteuid() == 0 else [])]
 REPORT_LINES_MAXIMUM = 200
