@@ -53,7 +53,11 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    Cluster.has_broker = config.option.engine == "kafka"
+    if config.option.engine == "kafka":
+        # Only these runs need the clients of Kafka.
+        from .kafka.broker import new_broker
+
+        Cluster.new_broker = staticmethod(new_broker)
 
 
 def pytest_collection_modifyitems(config, items):

@@ -90,10 +90,11 @@ public final class KafkaProducer: Sendable {
     try await send(messages)
   }
 
-  /// Sends messages, and waits for their delivery. A producer with a transactional ID must have begun a transaction.
-  public func send(_ messages: [KafkaMessage]) async throws(KafkaClientError) {
+  /// Sends messages, and returns their offsets. A producer with a transactional ID must have begun a transaction.
+  @discardableResult
+  public func send(_ messages: [KafkaMessage]) async throws(KafkaClientError) -> [Int64] {
     try await handle.lookUp(Set(messages.lazy.map(\.topic)))
-    _ = try await deliver(messages) { [deliveries] client throws(KafkaClientError) in
+    return try await deliver(messages) { [deliveries] client throws(KafkaClientError) in
       try Self.send(messages, with: client, deliveries)
       try Self.flush(client, deliveries)
       if let failure = deliveries.failure { throw failure }

@@ -50,6 +50,8 @@ package final class KafkaFollower: @unchecked Sendable {
   package private(set) var currentAt: Timestamp?
   private(set) var bounds: [PartitionID: PartitionBounds] = [:]
   private(set) var announcements: [PeerID: HostPort] = [:]
+  /// The offset behind the last heartbeat.
+  private(set) var heartbeatEnd: Int64 = 0
   /// The node that the last heartbeat has named.
   private(set) var successor: PeerID?
 
@@ -57,7 +59,8 @@ package final class KafkaFollower: @unchecked Sendable {
   private let consumer: KafkaConsumer
   private let logger: Logger
   private let time: any TimeSource
-  private var log: EventLog?
+  private let log: EventLog?
+  private var isLeading = false
   private let doubts: Int?
   private var position = KafkaPosition.beginning
   /// The end of `varve.leader` in the first response.
@@ -85,8 +88,13 @@ package final class KafkaFollower: @unchecked Sendable {
 
   package func close() async { await consumer.close() }
 
-  /// From now on it reads only `varve.leader`. No call of `advance` may be running.
-  func stopCopying() { (log, readers, goal, needsAssignment) = (nil, [:], nil, true) }
+  /// From now on it copies only shared partitions. No call of `advance` may be running.
+  func beginLeading() {
+    changed.formUnion(goal?.bounds.keys.map(\.self) ?? [])
+    (isLeading, readers, goal, needsAssignment) = (
+      true, readers.filter(\.value.partition.isShared), nil, true
+    )
+  }
 
   /// True if the log has all that has been read.
   var isAtRest: Bool { hasReadLeaderTopic && copiedEnd >= position }
@@ -94,7 +102,7 @@ package final class KafkaFollower: @unchecked Sendable {
   /// True if the log has committed records beyond the bounds, and Kafka knows of no leader after the one that wrote them.
   var isAheadOfKafka: Bool {
     // Without an obstacle, their bounds are only about to arrive.
-    guard hasReadLeaderTopic, obstacle != nil, let log, let installation,
+    guard hasReadLeaderTopic, !isLeading, obstacle != nil, let log, let installation,
       installation.cluster == log.replica?.cluster
     else {
       return false
@@ -116,7 +124,7 @@ package final class KafkaFollower: @unchecked Sendable {
 
   /// The number of records that Kafka is known to have and the log lacks.
   package var lag: Int64 {
-    guard let log else { return 0 }
+    guard let log, !isLeading else { return 0 }
     return bounds.reduce(0) { sum, entry in
       let end = log.partition(entry.key, ofTopic: entry.value.topicID)?.progress.end ?? 0
       return sum &+ max(0, entry.value.end - max(end, entry.value.first))
@@ -129,14 +137,15 @@ package final class KafkaFollower: @unchecked Sendable {
     let events = try await consumer.poll(maximum: Self.recordsMaximum, within: Self.pollInterval)
     if events.isEmpty { return }
     // Its readers have not asked whether tombstones were removed in the meantime.
-    if log != nil, copiedEnd >= 0, isOutdated(after: KafkaLog.tombstoneRetention(of: nil)) {
+    if log != nil, !isLeading, copiedEnd >= 0, isOutdated(after: KafkaLog.tombstoneRetention(of: nil)) {
       throw ReplicationError("this node has not read from the Kafka cluster for hours")
     }
     obstacle = nil
     for event in events { try take(event) }
     if !hasReadLeaderTopic { try await compareWithFirstEnd() }
     guard hasReadLeaderTopic else { return }
-    guard let log else {
+    if isLeading { changed.formIntersection(kafka.sharedPartitions(in: bounds)) }
+    guard let log, !isLeading || goal != nil || !changed.isEmpty else {
       (copiedEnd, changed) = (position, [])
       return
     }
@@ -206,7 +215,10 @@ package final class KafkaFollower: @unchecked Sendable {
   private func take(_ record: LeaderRecord) {
     switch record {
     case .installation(let new): installation = new
-    case .heartbeat(let node): if hasReadLeaderTopic { (heartbeats, successor) = (heartbeats + 1, node) }
+    case .barrier: break
+    case .heartbeat(let node):
+      heartbeatEnd = position
+      if hasReadLeaderTopic { (heartbeats, successor) = (heartbeats + 1, node) }
     case .announcement(let node, let address): announcements[node] = address
     case .bounds(let id, let new):
       bounds[id] = new
@@ -258,7 +270,7 @@ package final class KafkaFollower: @unchecked Sendable {
     }
     try await store(Set(wanted.keys).union(readers.keys).subtracting([list]), wanted, in: log)
     let partitions = wanted.compactMap { id, bounds in
-      log.partition(id, ofTopic: bounds.topicID).map { (partition: $0, bounds: bounds) }
+      followed(id, bounds, in: log).map { (partition: $0, bounds: bounds) }
     }
     let behind = partitions.first { partition, goal in
       // The later bounds of a deleted topic are of another one, or are gone.
@@ -297,7 +309,10 @@ package final class KafkaFollower: @unchecked Sendable {
       if readers[id] == nil, wanted[id] != nil { readers[id] = try await open(id, bounds, in: log) }
       guard var reader = readers.removeValue(forKey: id) else { continue }
       try reader.machine.complete(bounds)
-      if reader.machine.needsSeek || !reader.isAssigned && reader.machine.position < bounds.kafkaEnd {
+      let isShared = reader.partition.isShared
+      if reader.machine.needsSeek
+        || !reader.isAssigned && (isShared || reader.machine.position < bounds.kafkaEnd)
+      {
         (reader.isAssigned, needsAssignment) = (true, true)
       }
       if reader.machine.foreignRecords > 0, hasForeignRecords.insert(id.topic).inserted {
@@ -309,7 +324,8 @@ package final class KafkaFollower: @unchecked Sendable {
             "hint": "append through a node, or use a bridge",
           ])
       }
-      let batches = exchange(&reader.machine.batches, with: [])
+      // The open transaction of another writer can hide the bounds until an election, and a node that is ahead of them cannot lead.
+      let batches = reader.machine.takeWholeBatches(upTo: isShared ? bounds.end : .max)
       if !batches.isEmpty { work.append((reader.partition, batches)) }
       readers[id] = reader
     }
@@ -319,9 +335,13 @@ package final class KafkaFollower: @unchecked Sendable {
     if !work.isEmpty { lastStored = time.monotonic }
   }
 
+  private func followed(_ id: PartitionID, _ bounds: PartitionBounds, in log: EventLog) -> Partition? {
+    log.partition(id, ofTopic: bounds.topicID).flatMap { !isLeading || $0.isShared ? $0 : nil }
+  }
+
   /// Nil if the log has no such partition, or has to wait.
   private func open(_ id: PartitionID, _ bounds: PartitionBounds, in log: EventLog) async throws -> Reader? {
-    guard let partition = log.partition(id, ofTopic: bounds.topicID) else { return nil }
+    guard let partition = followed(id, bounds, in: log) else { return nil }
     // Kafka has those of these records that were committed, so this node need not know which ones they are.
     try await partition.truncate(to: partition.progress.highWatermark)
     try await partition.alignStart(with: bounds, cacheBytes: log.cacheBytes)

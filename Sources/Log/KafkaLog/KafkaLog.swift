@@ -15,6 +15,8 @@ public final class KafkaLog: Sendable {
     public var topicPrefix = ""
     /// Replicas of new topics; nil for the cluster's default.
     public var replicas: Int?
+    /// See `EventLog.Configuration.sharedTopics`.
+    package var sharedTopics: Set<TopicName> = []
 
     public init(client: KafkaClientSettings) { self.client = client }
   }
@@ -74,10 +76,12 @@ public final class KafkaLog: Sendable {
       configuration.client.with(prefetches ? [] : limits), group: "varve.\(leaderTopic)")
   }
 
-  /// Returns the only producer that can commit for a topic. A transaction of the one before it has ended by then.
-  func fence(_ topic: String) async throws(KafkaClientError) -> KafkaProducer {
+  /// Returns the only producer that can commit for a shared partition, or with nil for all else. A transaction of the producer
+  /// before it has ended by then.
+  func fence(_ partition: PartitionID?) async throws(KafkaClientError) -> KafkaProducer {
+    let topic = partition.map { name(of: $0.topic) } ?? leaderTopic
     let producer = try KafkaProducer(
-      configuration.client, transactionalID: "varve.\(topic).0",
+      configuration.client, transactionalID: "varve.\(topic).\(partition?.index ?? 0)",
       messageBytesMaximum: Self.batchBytesMaximum, timeout: Self.transactionTimeout)
     do { try await producer.fence(within: .seconds(10)) } catch {
       await producer.close()
@@ -86,11 +90,17 @@ public final class KafkaLog: Sendable {
     return producer
   }
 
+  func plainProducer() throws(KafkaClientError) -> KafkaProducer {
+    try KafkaProducer(
+      configuration.client, transactionalID: nil, messageBytesMaximum: Self.batchBytesMaximum,
+      timeout: Self.transactionTimeout)
+  }
+
   /// Gives the leader a node's address, or asks it to invite the holder of a key.
   package func announce(_ node: PeerID, at address: HostPort) async throws {
-    let producer = try KafkaProducer(configuration.client, transactionalID: nil, messageBytesMaximum: 1 << 20)
+    let producer = try plainProducer()
     try await withCleanup {
-      try await producer.send([try message(.announcement(node, address))])
+      _ = try await producer.send([try message(.announcement(node, address))])
     } cleanup: {
       await producer.close()
     }

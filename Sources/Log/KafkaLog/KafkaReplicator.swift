@@ -45,10 +45,10 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   let logger: Logger
   let timing: ReplicationTiming
   let records: KafkaRecords
-  private let kafka: KafkaLog
-  private let log: EventLog
+  let kafka: KafkaLog
+  let log: EventLog
   private let configuration: ReplicatorConfiguration
-  private let advertised: HostPort
+  let advertised: HostPort
   private let group: EventLoopGroup
   private let restart: @Sendable (String) -> Void
   private let inbox = LockedValue(Inbox())
@@ -59,10 +59,11 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   private var tasks: [Task<Void, Never>] = []
   private var (isStopping, hasRestarted) = (false, false)
 
-  private var known: Leadership
+  private(set) var known: Leadership
   private var election: KafkaElection
   private var term: KafkaTerm?
-  private var follower: KafkaFollower?
+  private(set) var follower: KafkaFollower?
+  private(set) lazy var sharedWriters = SharedWriters(kafka, log: log, of: self)
   /// Held while the follower changes the log.
   private let copying = AsyncMutex()
   /// True from the moment at which this node has committed its election.
@@ -147,10 +148,13 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
       isStopping = true
       // librdkafka cannot be interrupted while it commits, and all that the node has acknowledged is in Kafka.
       let watchdog = loop.spawn { [self] in
-        guard await pause(Self.handoverMaximum), term?.writer.busySince != nil else { return }
+        guard await pause(Self.handoverMaximum), term?.writer.busySince != nil || sharedWriters.isBusy else {
+          return
+        }
         logger.warning("stopping without the Kafka cluster")
         restart("the Kafka cluster does not commit")
       }
+      await sharedWriters.close()
       do { try await term?.handOver(to: successor) } catch {
         logger.warning("handing over failed", ["cause": .error(error)])
       }
@@ -198,7 +202,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     if hasWon { new.role = term == nil ? .elected : .leader }
     new.activeLeader = term != nil ? id : isCurrent ? respondingLeader : nil
     new.followers = term?.lags ?? []
-    new.storeFailure = storeFailure ?? term?.failure
+    new.storeFailure = storeFailure ?? term?.failure ?? sharedWriters.failure
     new.obstacle = new.activeLeader == nil ? obstacle : nil
     published.replace(with: new)
   }
@@ -212,7 +216,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     hasCaughtUp && followingFailure == nil && awaited.map { now.since($0.since) < timing.blockage } != false
   }
 
-  private var obstacle: String {
+  var obstacle: String {
     if known.roster[id] == nil { return "this node was removed from the cluster" }
     if let storeFailure { return "the Kafka cluster is unavailable: \(storeFailure)" }
     if let reason = followingFailure ?? follower?.obstacle { return reason }
@@ -254,6 +258,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
         }
       }
       storeFailure = failure
+      await sharedWriters.closeOutdated()
     } while await pause(timing.poll)
   }
 
@@ -262,8 +267,9 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   private func follow() async {
     repeat {
       do {
-        let target = hasWon ? nil : KafkaFollower.Target(log, currentAt: currentAt)
+        let target = KafkaFollower.Target(log, currentAt: currentAt)
         let started = try KafkaFollower(kafka, into: target, time: loop.time, logger: logger)
+        if hasWon { started.beginLeading() }
         (follower, catchUpEnd) = (started, nil)
         try await withCleanup({ try await advance(started) }, cleanup: { await started.close() })
       } catch let error as KafkaFollower.NeedsReopening {
@@ -299,6 +305,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
       followingFailure = nil
       let time = hasWon ? loop.time.wall : follower.currentAt
       lastCurrent.withLock { $0 = time }
+      sharedWriters.noteCopied()
       noteCopied()
     }
   }
@@ -406,7 +413,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
 
   // MARK: Elections
 
-  private var isElectionDue: Bool {
+  var isElectionDue: Bool {
     !isStopping && follower?.isAtRest == true
       && election.isDue(known, connected: peers.connectedPeers, now: now)
   }
@@ -433,72 +440,10 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     }
   }
 
-  /// Returns nil if there is a leader after all.
-  private func campaign() async throws -> (installation: Installation, writer: KafkaWriter)? {
-    guard let follower else { return nil }
-    if let defect = log.defect() { throw defect }
-    // A winner whose disk is full or hangs would only delay the others.
-    try await log.updateReplica { _ in }
-    // A leader without these records would give their offsets to others.
-    if let node = await peers.nodeAheadOfKafka(among: status.connected) {
-      throw ReplicationError(
-        "\(known.roster.name(of: node)) has records that the Kafka cluster lacks; see \"A lost Kafka cluster\" in the guide"
-      )
-    }
-    // After an outage of its own network, this node has yet to read that the leader has gone on.
-    guard try await follower.committedEnd() <= follower.copiedEnd, isElectionDue else { return nil }
-    let writer = try await KafkaWriter(fencing: kafka, time: loop.time)
-    do {
-      // Everything that was committed is before the first transaction of this producer.
-      try await writer.commit()
-      let (end, deadline) = (writer.end, now.advanced(by: KafkaLog.transactionTimeout))
-      var heartbeat = now
-      while follower.copiedEnd < end {
-        guard self.follower === follower, now < deadline else { throw ReplicationError(obstacle) }
-        if now.since(heartbeat) >= timing.electionTimeout / 2 {
-          try await writer.commit()
-          heartbeat = now
-        }
-        try await loop.sleep(for: .milliseconds(2))
-      }
-      writer.bounds = follower.bounds
-      let installation = try elected(follower.installation, writer.bounds)
-      try await writer.commit(installation)
-      return (installation, writer)
-    } catch {
-      await writer.close()
-      throw error
-    }
-  }
-
-  /// The value with which this node begins its epoch. Throws unless its log is exactly what Kafka has.
-  private func elected(_ found: Installation?, _ bounds: [PartitionID: PartitionBounds]) throws
-    -> Installation
-  {
-    guard var installation = found, let replica = log.replica,
-      let index = installation.leadership.roster.nodes.firstIndex(where: { $0.id == id })
-    else { throw ReplicationError("it was removed from the cluster") }
-    for topic in log.topicsWithList {
-      for partition in topic.partitions {
-        let (own, kafka) = (partition.progress, bounds[partition.id])
-        guard kafka?.topicID == topic.id, kafka?.end == own.end, own.highWatermark == own.end else {
-          throw ReplicationError("its \(partition.id) does not end where that of the Kafka cluster does")
-        }
-      }
-    }
-    var value = installation.leadership
-    (value.epoch, value.version) = (value.epoch + 1, value.version + 1)
-    value.leader = Leadership.Member(replica: replica.replica, node: id)
-    value.inSync = [value.leader]
-    value.roster.nodes[index].address = advertised
-    installation.leadership = value
-    return installation
-  }
-
   private func lead(_ installation: Installation, _ writer: KafkaWriter) async {
     hasWon = true
     await copying.lock()
-    follower?.stopCopying()
+    follower?.beginLeading()
     copying.unlock()
     let epoch = installation.leadership.epoch
     let term = KafkaTerm(installation, writer, log: log, of: self)
@@ -559,6 +504,21 @@ extension KafkaReplicator: ReplicationDelegate {
   }
 
   public func noteTopicChange() {}
+
+  public func append(_ records: [Record], to partition: Partition, at expected: LogOffset?)
+    async throws(LogError) -> LogOffset
+  {
+    if inbox.withLock({ $0.isClosed }) { throw .notLeader }
+    return try await loop.runUncancelled { [self] () throws(LogError) in
+      try await sharedWriters.append(records, to: partition, at: expected)
+    }
+  }
+
+  public func takeOver(_ partition: Partition) async throws(LogError) {
+    if inbox.withLock({ $0.isClosed }) { throw .notLeader }
+    try await loop.runUncancelled { [self] () throws(LogError) in try await sharedWriters.takeOver(partition)
+    }
+  }
 
   public func sources(of partition: Partition) -> [CopySource] {
     [{ [self] range in try await loop.run { [self] in try await kafka.copy(range, of: partition, in: log) } }]

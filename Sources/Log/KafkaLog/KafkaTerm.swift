@@ -19,8 +19,6 @@ final class KafkaTerm: @unchecked Sendable {
 
   private static let heartbeatInterval = Duration.seconds(1)
   private static let invitationSeconds: Int64 = 600
-  /// A transaction that takes longer is reported.
-  private static let slowTransaction = Duration.seconds(5)
 
   let writer: KafkaWriter
   private(set) var installation: Installation
@@ -49,6 +47,11 @@ final class KafkaTerm: @unchecked Sendable {
     changed = AsyncCondition(replicator.loop)
     // A former leader may have stored a deletion of records, and not sent it.
     noteProgress(of: log.partitions.map(\.id))
+    writer.readBack = { [unowned writer] end in
+      let follower = try await replicator.sharedWriters.awaitCopy(to: end, fences: true)
+      // A plain record is not fenced, but every candidate begins with a heartbeat.
+      if end > writer.end && follower.heartbeatEnd > writer.end { throw LogError.notLeader }
+    }
   }
 
   private var now: MonotonicInstant { replicator.now }
@@ -57,8 +60,7 @@ final class KafkaTerm: @unchecked Sendable {
     if let topic = lost.min() {
       return "it has lost the topic \(topic); see \"A lost Kafka cluster\" in the guide"
     }
-    guard let since = writer.busySince, now.since(since) >= Self.slowTransaction else { return nil }
-    return "it has not committed a transaction within \(Self.slowTransaction.components.seconds) s"
+    return writer.slowness
   }
 
   /// Returns when the task is cancelled.
@@ -144,7 +146,7 @@ final class KafkaTerm: @unchecked Sendable {
         for waiter in waiters { waiter.resume(returning: true) }
       } catch {
         for waiter in waiters { waiter.resume(returning: false) }
-        let isFenced = (error as? KafkaClientError)?.isFenced == true
+        let isFenced = (error as? KafkaClientError)?.isFenced == true || error as? LogError == .notLeader
         return stepDown(isFenced ? "another node has taken over" : "a transaction in Kafka failed: \(error)")
       }
     }
@@ -165,6 +167,7 @@ final class KafkaTerm: @unchecked Sendable {
         guard let partition = existing(id) else { continue }
         do {
           if let defect = partition.status.error { throw defect }
+          if partition.isShared { continue }
           if try await !writer.collect(partition, into: &transaction) { unfinished.append(id) }
         } catch {
           if existing(id) === partition { throw error }
@@ -315,7 +318,7 @@ final class KafkaTerm: @unchecked Sendable {
     for (id, bounds) in writer.bounds where !prepared.contains(bounds.topicID) {
       do {
         if let partition = existing(id) {
-          try await deleteRecords(of: partition, bounds)
+          try await deleteRecords(of: partition)
         } else if log.topic(id: bounds.topicID) == nil {
           try await empty(id, of: bounds.topicID)
         }
@@ -326,26 +329,39 @@ final class KafkaTerm: @unchecked Sendable {
     if let failure { throw failure }
   }
 
+  private func bounds(of partition: Partition) -> PartitionBounds? {
+    let own = writer.bounds[partition.id]
+    guard partition.isShared else { return own }
+    return replicator.follower?.bounds[partition.id].flatMap { $0.topicID == own?.topicID ? $0 : nil }
+  }
+
   /// Kafka cannot fence a deletion. So the bounds are committed first, after which it is right under any leader.
-  private func deleteRecords(of partition: Partition, _ bounds: PartitionBounds) async throws {
-    let (id, first) = (partition.id, min(partition.extent().first.value, bounds.end))
+  private func deleteRecords(of partition: Partition) async throws {
+    let id = partition.id
+    guard let bounds = bounds(of: partition) else { return }
+    let first = min(partition.extent().first.value, bounds.end)
     if first > bounds.first {
       let offset =
         first == bounds.end
         ? bounds.kafkaEnd : try await replicator.records.search(id, bounds) { $0.offset < first }.kafka
-      try await writer.change([id]) { _, current in
-        guard current?.topicID == bounds.topicID else { return }
-        current?.first = first
-        current?.kafkaFirst = offset
+      if partition.isShared {
+        try await replicator.sharedWriters.takeOver(partition, first: (first, offset))
+      } else {
+        try await writer.change([id]) { _, current in
+          guard current?.topicID == bounds.topicID else { return }
+          current?.first = first
+          current?.kafkaFirst = offset
+        }
       }
     }
-    guard let before = writer.bounds[id]?.kafkaFirst, before > deleted[id] ?? 0 else { return }
+    guard let before = self.bounds(of: partition)?.kafkaFirst, before > deleted[id] ?? 0 else { return }
     try await writer.kafka.deleteRecords(in: id, before: before)
     deleted[id] = before
   }
 
   /// The topic itself stays in Kafka, since the late request of a former leader could delete a new one of the same name.
   private func empty(_ id: PartitionID, of topicID: UUID) async throws {
+    try await writer.kafka.fenceWriters(of: [id])
     if try await writer.kafka.hasTopic(of: id.topic) {
       let extent = try await writer.kafka.extent(of: id)
       guard await passBarrier(), writer.bounds[id]?.topicID == topicID else { return }

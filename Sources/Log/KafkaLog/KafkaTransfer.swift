@@ -28,10 +28,11 @@ package struct KafkaTransfer {
   ) async throws -> Output {
     let writer = try await KafkaWriter(fencing: kafka)
     return try await withCleanup {
-      try await writer.commit()
       let follower = try KafkaFollower(kafka, into: target)
       let installation = try await withCleanup {
-        try await follower.advance(to: writer.end, within: patience, progress)
+        try await follower.advance(within: patience, progress) {
+          try await writer.hasStoppedOthers(asReadBy: follower)
+        }
         writer.bounds = follower.bounds
         return follower.installation
       } cleanup: {
@@ -195,17 +196,16 @@ private struct CommittedRecords {
 }
 
 extension KafkaFollower {
-  /// Reads until the log has all changes before an offset of `varve.leader`.
-  ///
   /// - Parameter patience: the time without progress after which it throws.
   fileprivate func advance(
-    to end: Int64, within patience: Duration, _ progress: KafkaTransfer.Progress = { _, _, _ in }
+    within patience: Duration, _ progress: KafkaTransfer.Progress = { _, _, _ in },
+    until isDone: () async throws -> Bool
   )
     async throws
   {
     let time = SystemTime()
     var (last, total, since) = (lag, lag, time.monotonic)
-    while copiedEnd < end {
+    while try await !isDone() {
       try Task.checkCancellation()
       try await advance()
       if lag != last { (last, total, since) = (lag, max(total, lag), time.monotonic) }
@@ -224,7 +224,7 @@ extension KafkaLog {
   {
     let follower = try KafkaFollower(self)
     return try await withCleanup {
-      try await follower.advance(to: 0, within: Self.transactionTimeout)
+      try await follower.advance(within: Self.transactionTimeout, until: { follower.copiedEnd >= 0 })
       return try await body(follower)
     } cleanup: {
       await follower.close()

@@ -5,8 +5,8 @@ import Log
 import LogReplication
 import Runtime
 
-/// The one producer that can change the log in Kafka. Every change is a transaction, which has a heartbeat, then the records, and
-/// then the bounds of their partitions.
+/// The one producer that can change a shared partition in Kafka, or the leader's, which changes all else. Every change is a
+/// transaction, which has the leader's heartbeat, then the records, and then the bounds of their partitions.
 ///
 /// After an error it commits nothing more, since only the next producer can find out how its last transaction has ended.
 ///
@@ -25,31 +25,69 @@ final class KafkaWriter: @unchecked Sendable {
     var isEmpty: Bool { changes.isEmpty && bounds.isEmpty }
   }
 
+  /// A transaction that takes longer is reported.
+  private static let slowTransaction = Duration.seconds(5)
+
   let kafka: KafkaLog
-  /// The committed bounds. The caller sets them once it has read `varve.leader` up to `end`.
+  /// The committed bounds. The caller sets them once it has read `varve.leader` up to `end`. Those of partitions with other
+  /// writers become outdated.
   var bounds: [PartitionID: PartitionBounds] = [:]
   /// The offset in `varve.leader` behind the last heartbeat or change. Since it was written there, it is no broker's outdated view.
   private(set) var end: Int64 = 0
-  /// The same without heartbeats.
+  /// An offset behind all changes, as of the last transaction or probe.
   private(set) var changesEnd: Int64 = 0
   /// The time at which the running transaction began.
   private(set) var busySince: MonotonicInstant?
   private(set) var failure: (any Error)?
+  /// Waits until the node has all changes before an offset of `varve.leader`. While there are other writers, every write ends with that.
+  var readBack: (Int64) async throws -> Void = { _ in }
 
   private let producer: KafkaProducer
+  private let isLeader: Bool
+  private var plainProducer: KafkaProducer?
+  /// The shared partitions that a candidate has fenced, and its `end` after that.
+  private var (fenced, fencedEnd): (Set<PartitionID>, Int64) = ([], 0)
   private let time: any TimeSource
   private let mutex = AsyncMutex()
   private var cursors: [PartitionID: FollowerCursor] = [:]
 
   /// Fences the former writer.
-  init(fencing kafka: KafkaLog, time: any TimeSource = SystemTime()) async throws {
-    (self.kafka, self.time) = (kafka, time)
-    producer = try await kafka.fence(kafka.leaderTopic)
+  init(fencing kafka: KafkaLog, partition: PartitionID? = nil, time: any TimeSource = SystemTime())
+    async throws
+  {
+    (self.kafka, self.time, isLeader) = (kafka, time, partition == nil)
+    producer = try await kafka.fence(partition)
+  }
+
+  private var hasOtherWriters: Bool { !isLeader || !kafka.sharedPartitions(in: bounds).isEmpty }
+
+  var slowness: String? {
+    guard let busySince, time.monotonic.since(busySince) >= Self.slowTransaction else { return nil }
+    return "it has not committed a transaction within \(Self.slowTransaction.components.seconds) s"
+  }
+
+  /// Returns true once a follower has all that was committed, and nothing more can be.
+  ///
+  /// It fences the writers of the shared partitions that the follower has found. They cannot return before there is a leader again.
+  func hasStoppedOthers(asReadBy follower: KafkaFollower) async throws -> Bool {
+    if fencedEnd == 0 {
+      try await commit()
+      fencedEnd = end
+    }
+    let others = kafka.sharedPartitions(in: follower.bounds).filter { !fenced.contains($0) }.prefix(
+      KafkaLog.fencesMaximum)
+    if others.isEmpty { return follower.copiedEnd >= fencedEnd }
+    try await kafka.fenceWriters(of: Array(others))
+    fenced.formUnion(others)
+    try await commit()
+    fencedEnd = end
+    return false
   }
 
   func close() async {
-    cursors = [:]
+    (cursors, readBack) = ([:], { _ in })
     await producer.close()
+    await plainProducer?.close()
   }
 
   // MARK: Transactions
@@ -64,8 +102,18 @@ final class KafkaWriter: @unchecked Sendable {
 
   /// Throws if another node may have taken over before the call. That writes to `varve.leader` first, after which the broker refuses
   /// this producer's records there. So one request is enough, and the record can wait for the next commit.
+  ///
+  /// That open transaction would hide the bounds of other writers. So while there are any, the record is a plain one, and is read back.
   func probe() async throws {
-    try await inTurn { try await producer.sendUncommitted([try kafka.message(.heartbeat(successor: nil))]) }
+    try await inTurn {
+      guard hasOtherWriters else {
+        return try await producer.sendUncommitted([try kafka.message(.heartbeat(successor: nil))])
+      }
+      let plain = try plainProducer ?? kafka.plainProducer()
+      plainProducer = plain
+      changesEnd = try await plain.send([try kafka.message(.barrier)])[0] + 1
+      try await readBack(changesEnd)
+    }
   }
 
   private func inTurn(_ work: () async throws -> Void) async throws {
@@ -102,7 +150,7 @@ final class KafkaWriter: @unchecked Sendable {
   }
 
   private func send(_ transaction: Transaction) async throws {
-    var messages = [try kafka.message(.heartbeat(successor: transaction.successor))]
+    var messages = isLeader ? [try kafka.message(.heartbeat(successor: transaction.successor))] : []
     var indices: [PartitionID: Range<Int>] = [:]
     for (partition, records) in transaction.records where !records.isEmpty {
       let topic = kafka.name(of: partition.topic)
@@ -143,7 +191,8 @@ final class KafkaWriter: @unchecked Sendable {
     }
     for (partition, new) in try delivered(at: offsets) { bounds[partition] = new }
     end = offsets[offsets.count - 1] + 1
-    if !transaction.isEmpty { changesEnd = end }
+    if !transaction.isEmpty || hasOtherWriters { changesEnd = end }
+    if hasOtherWriters { try await readBack(end) }
   }
 
   // MARK: Records
@@ -200,6 +249,7 @@ final class KafkaWriter: @unchecked Sendable {
     let missing = partitions.filter { bounds[$0]?.topicID != id }
     if missing.count == partitions.count { try await kafka.requireUnused(topic, known: bounds) }
     if !missing.isEmpty { try await kafka.provide(topic, settings) }
+    try await kafka.fenceWriters(of: missing.filter { bounds[$0] != nil })
     var added: [PartitionID: PartitionBounds] = [:]
     for partition in missing {
       let (end, local) = (try await kafka.extent(of: partition).end, start(partition))

@@ -1,6 +1,8 @@
 package import Configuration
 package import KafkaLog
+package import Log
 package import Observability
+import Sync
 
 /// Settings of the event log, without its topics.
 package struct EventLogConfiguration: ConfigurationSection {
@@ -69,9 +71,13 @@ package struct KafkaLogConfiguration: ConfigurationSection {
     )
   }
 
+  /// Every node writes their partitions itself.
+  package static let sharedTopics = Set([SyncDomain.topicText].compactMap { try? TopicName($0) })
+
   package func log(logger: Logger) -> KafkaLog.Configuration {
     var log = KafkaLog.Configuration(client: cluster.client(name: "log", logger: logger))
     log.topicPrefix = topicPrefix
+    log.sharedTopics = Self.sharedTopics
     log.replicas = replicas > 0 ? replicas : nil
     return log
   }

@@ -27,6 +27,7 @@ package struct LogFeature: NodeFeature {
     configuration.openFilesMaximum = context.loops.descriptors.log
     configuration.topicDefaults = try node.defaultTopicSettings()
     if node.isOnKafka {
+      configuration.sharedTopics = KafkaLogConfiguration.sharedTopics
       configuration.remote = KafkaRecords(node.eventLog.kafka.log(logger: context.logger("log")))
       if node.eventLog.kafka.cache > 0 { configuration.cacheBytes = node.eventLog.kafka.cache }
     }

@@ -14,6 +14,24 @@ import Testing
     #expect(acknowledged > 1000)
   }
 
+  @Test func writersOfSharedPartitionsViolateNoInvariant() throws {
+    var committed = 0
+    for seed: UInt64 in 0..<(TestLength.isLong ? 2000 : 20) {
+      let simulation = try SharedSimulation(seed: seed, steps: Self.steps)
+      #expect(simulation.violation == nil, "seed \(seed)")
+      committed += simulation.committed.joined().count
+    }
+    #expect(committed > 100)
+  }
+
+  @Test(arguments: PlantedSharedBug.allCases) func aPlantedBugOfSharedPartitionsIsFound(bug: PlantedSharedBug)
+    throws
+  {
+    let seeds: Range<UInt64> = 0..<500
+    #expect(
+      try seeds.contains { try SharedSimulation(seed: $0, steps: Self.steps, bug: bug).violation != nil })
+  }
+
   @Test(arguments: PlantedKafkaBug.allCases) func aPlantedBugIsFound(bug: PlantedKafkaBug) throws {
     let seeds: Range<UInt64> = 0..<200
     #expect(

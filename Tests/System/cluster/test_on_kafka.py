@@ -26,7 +26,7 @@ pytestmark = pytest.mark.needs("root", "fuse", "loop")
 class Brokers(Cluster):
     """The leader of this cluster leads all partitions and is the coordinator, so both move with it."""
 
-    has_broker = False
+    new_broker = None
 
 
 # Each fault returns when writes have resumed.

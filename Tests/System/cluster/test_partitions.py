@@ -160,7 +160,9 @@ def test_every_node_decides_for_the_clients_of_all(patient_cluster):
     asyncio.run(run())
     with pushing(cluster) as go_on:
         go_on(cluster.leader())
-    assert all(forwarded(node, "append") > 0 for node in cluster.followers())
+    for node in cluster.followers():
+        # On Kafka, a node commits its events itself.
+        assert bool(node.lines("writing a shared partition")) == bool(cluster.brokers) == (forwarded(node, "append") == 0)
 
 
 @pytest.mark.any_engine

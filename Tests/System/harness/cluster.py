@@ -56,14 +56,14 @@ class Cluster:
     broker of its own.
     """
 
-    has_broker, prefix = False, "lake."
+    new_broker, prefix = None, "lake."
 
     def __init__(self, folder, count=3, settings=None, fails_over=False, brokers=None):
         self.folder, self.settings, self.nodes = Path(folder), settings or {}, []
         self.brokers, self.broker = brokers, None
-        if self.has_broker and not brokers:
-            self.brokers = [f"127.0.0.1:{free_port()}"]
-            self.broker = Node(self.folder / "broker", {"kafka.listen": self.brokers[0]}).start()
+        if self.new_broker and not brokers:
+            self.broker = self.new_broker(self.folder / "broker").start()
+            self.brokers = [self.broker.address]
         # A leader waits twice as long for a follower that is gone, which has to fit into the 30 s that a node has to stop.
         self.timing = {} if fails_over else {"cluster.election_timeout": "12s"}
         for _ in range(count):

@@ -84,7 +84,7 @@ class ApacheKafka(Clients):
         settings |= {"auto.create.topics.enable": "false", "transaction.state.log.min.isr": 1}
         for topic in ("offsets.topic", "transaction.state.log"):
             settings |= {f"{topic}.replication.factor": 1, f"{topic}.num.partitions": 1}
-        folder.mkdir()
+        folder.mkdir(parents=True)
         self.file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         run([*self.JAVA, "kafka.tools.StorageTool", "format", "-t", "dGhlLXRlc3RzLWJyb2tlcg", "-c", self.file])
 
@@ -98,3 +98,8 @@ class ApacheKafka(Clients):
 
     def kill(self):
         self.process.kill()
+
+
+def new_broker(folder):
+    """Apache Kafka if KAFKA_HOME names a release, and otherwise the stand-in."""
+    return (ApacheKafka if KAFKA_HOME else Broker)(folder)

@@ -24,7 +24,7 @@ from ..harness.cluster import ETCD, KAFKA_SECRET, secret_of
 from ..harness.ports import free_ports
 from ..harness.postgres import Postgres
 from ..sync.accounts import IdentityProvider
-from .broker import KAFKA_HOME, ApacheKafka, Broker, strict_broker
+from .broker import Broker, new_broker, strict_broker
 
 ON_KAFKA = {"event_log.engine": "kafka"}
 BAD_DATA, CONFIGURATION_ERROR = 65, 78
@@ -32,7 +32,7 @@ BAD_DATA, CONFIGURATION_ERROR = 65, 78
 
 @pytest.fixture
 def kafka(folder):
-    return (ApacheKafka if KAFKA_HOME else Broker)(folder / "kafka").start()
+    return new_broker(folder / "kafka").start()
 
 
 def node_of(address, folder, name="node", prefix="lake."):

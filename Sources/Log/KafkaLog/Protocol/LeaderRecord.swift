@@ -54,6 +54,8 @@ enum LeaderRecord: Hashable, Sendable {
   case heartbeat(successor: PeerID?)
   case bounds(PartitionID, PartitionBounds?)
   case announcement(PeerID, HostPort?)
+  /// Only its offset matters, so readers skip it.
+  case barrier
 
   static let topic = "varve.leader"
   /// It leaves space to add the length of any batch.
@@ -67,6 +69,7 @@ enum LeaderRecord: Hashable, Sendable {
     }
     switch self {
     case .installation(let installation): return try record("installation", installation.message())
+    case .barrier: return Record(key: ByteBuffer("barrier"), value: ByteBuffer())
     case .heartbeat(let successor):
       var message = Varve_KafkaLog_V1_Heartbeat()
       message.successor = successor?.description ?? ""

@@ -92,6 +92,13 @@ struct PartitionImport {
     return started
   }
 
+  /// Leaves the later batches for the next call.
+  mutating func takeWholeBatches(upTo limit: Int64) -> [Batch] {
+    let taken = Array(batches.prefix { $0.batch.header.nextOffset <= limit })
+    batches.removeFirst(taken.count)
+    return taken
+  }
+
   /// Takes the complete batches, cut off at an offset.
   mutating func takeBatches(before limit: Int64) throws -> [RecordBatch] {
     try exchange(&batches, with: []).map(\.batch).filter { $0.header.baseOffset < limit }.map { batch in

@@ -224,6 +224,18 @@ struct AppendQueue: ~Copyable {
     return accept(AppendReceipt(first: LogOffset(first), count: count), completion, now)
   }
 
+  /// Checks records that bypass the queue.
+  func refusal(ofShared records: [Record], wall: Int64) -> LogError? {
+    if case .refusing(let error) = status { return error }
+    if records.isEmpty { return .noRecords }
+    return records.withUnsafeBufferPointer { records in
+      validate(
+        arena.placement(
+          of: records, now: wall, isIdempotent: false, batchBytesMaximum: settings.batchBytesMaximum), records
+      )
+    }
+  }
+
   private var guardRefusal: LogError {
     .notAllowed(
       settings.guardedBy.map {

@@ -13,6 +13,12 @@ public protocol ReplicationDelegate: AnyObject, Sendable {
   func passBarrier() async throws(LogError)
   /// The leader is about to create or change a topic. After an error it does not.
   func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws(LogError)
+  /// Commits records to a shared partition, and returns their first offset once the partition has them. After `LogError.remote` the
+  /// outcome is unknown.
+  func append(_ records: [Record], to partition: Partition, at expected: LogOffset?) async throws(LogError)
+    -> LogOffset
+  /// Gives all nodes the first offset of the leader's shared partition, and lets the next records begin a segment.
+  func takeOver(_ partition: Partition) async throws(LogError)
   /// The other copies of a partition that can be asked now, the best one first.
   func sources(of partition: Partition) -> [CopySource]
   /// The log has to be opened again. Called on any thread; it must not block.
@@ -21,6 +27,14 @@ public protocol ReplicationDelegate: AnyObject, Sendable {
 
 extension ReplicationDelegate {
   public func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws(LogError) {}
+
+  public func append(_ records: [Record], to partition: Partition, at expected: LogOffset?)
+    async throws(LogError) -> LogOffset
+  {
+    throw .notLeader
+  }
+
+  public func takeOver(_ partition: Partition) async throws(LogError) { throw .notLeader }
 }
 
 /// The state that all partitions of a replicated log share.
@@ -85,6 +99,14 @@ extension EventLog {
   /// False on a node of a cluster that is not its active leader.
   public var acceptsAppends: Bool {
     metadata.leaderEpoch != nil && shared.replica?.isLeading.withLock({ $0 }) != false
+  }
+
+  /// True if other nodes can commit records without this one, so that only the barrier makes its copy current.
+  public var mayLag: Bool {
+    !acceptsAppends
+      || state.withLock { state in
+        shared.sharedTopics.contains { state.topics[$0]?.partitions[0].isShared == true }
+      }
   }
 
   /// The partition of the internal topic.

@@ -36,7 +36,8 @@ extension Partition {
   /// Returns when all records so far are in sealed segments.
   public func seal() async throws(LogError) {
     let end = extent(.written).end
-    updateWriterRequests { $0.seal = true }
+    try await takeOverIfShared()
+    if segmentStart(of: nextOffset) < end { updateWriterRequests { $0.seal = true } }
     while segmentStart(of: nextOffset) < end {
       // This throws if the partition has stopped.
       try await sync()

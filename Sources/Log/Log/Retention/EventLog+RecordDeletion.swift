@@ -25,6 +25,7 @@ extension EventLog {
     } orElse: {
       // The log is closing. Retention runs again when it is open.
     }
+    try await partition.takeOverIfShared()
     // The followers store the new start before they echo the barrier.
     shared.replica?.noteProgress(of: id)
     try await passBarrier()

@@ -17,6 +17,8 @@ public final class EventLog: Sendable {
     public var completeTopics: Set<String> = []
     /// Those of `completeTopics` that may be created with several partitions.
     public var partitionedTopics: Set<String> = []
+    /// The topics whose partitions are shared, if they have several. The replication must support that.
+    public var sharedTopics: Set<TopicName> = []
     /// Returns the projections that could not be rebuilt after a removal of records from a topic.
     public var dependents: @Sendable (EventLog, TopicName, RecordRemoval) async throws -> [String] = {
       _, _, _ in []

@@ -94,6 +94,7 @@ struct EventLogDependencies: Sendable {
   let epochs: EpochFile
   /// The leader epoch outside a cluster.
   var restoredEpoch: Int32 = 0
+  var sharedTopics: Set<TopicName> = []
   var remote: (any RemoteRecords)?
   var cacheBytes: Int?
   /// Held while a high watermark rises, so that a cut can read all of them at one instant.

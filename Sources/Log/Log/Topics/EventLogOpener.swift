@@ -200,7 +200,8 @@ extension EventLog {
       return EventLogDependencies(
         files: files, time: time, pool: pool, logger: logger, writers: writers, scheduler: scheduler,
         metrics: metrics, readerFiles: ReaderFiles(maximum: half, openFiles: metrics.openFiles),
-        replica: replica, epochs: epochs, restoredEpoch: epoch, remote: configuration.remote,
+        replica: replica, epochs: epochs, restoredEpoch: epoch, sharedTopics: configuration.sharedTopics,
+        remote: configuration.remote,
         cacheBytes: configuration.cacheBytes)
     } catch {
       for writer in writers { writer.stop() }

@@ -1,7 +1,7 @@
 import Core
 import Log
 
-/// A Kafka cluster with one transactional ID. Like Apache Kafka, it responds to a commit before it writes the markers.
+/// A Kafka cluster, whose transactional IDs are numbers. Like Apache Kafka, it responds to a commit before it writes the markers.
 final class SimulatedKafka {
   struct Fenced: Error {}
 
@@ -9,50 +9,64 @@ final class SimulatedKafka {
     /// Markers take an offset and have no entry.
     var entries: [(stored: StoredRecord, transaction: Int)] = []
     var (first, end): (Int64, Int64) = (0, 0)
-    /// The first offset of the transaction whose marker is missing.
-    var open: Int64?
+    /// By their IDs, the first offsets of the transactions whose markers are missing.
+    var open: [Int: Int64] = [:]
   }
 
   private var partitions: [Partition]
-  private(set) var producerEpoch = 0
-  private var transaction = 0
-  private var isRunning = false
+  private var epochs: [Int: Int] = [:]
+  private var lastTransaction = 0
+  private var running: [Int: Int] = [:]
   private var aborted: Set<Int> = []
 
   init(partitions count: Int) { partitions = Array(repeating: Partition(), count: count) }
 
-  // MARK: The producer
+  // MARK: Producers
+
+  var producerEpoch: Int { epochs[0] ?? 0 }
 
   /// Returns the epoch of a new producer.
-  func fence() -> Int {
-    if exchange(&isRunning, with: false) { aborted.insert(transaction) }
-    writeMarkers()
-    producerEpoch += 1
-    return producerEpoch
+  func fence(id: Int = 0) -> Int {
+    if let transaction = running.removeValue(forKey: id) { aborted.insert(transaction) }
+    for index in partitions.indices { writeMarker(of: id, in: index) }
+    epochs[id, default: 0] += 1
+    return epochs[id, default: 0]
   }
 
-  func produce(_ record: Record, to index: Int, epoch: Int) throws(Fenced) -> Int64 {
-    guard epoch == producerEpoch else { throw Fenced() }
-    if !isRunning {
-      writeMarkers()
-      (transaction, isRunning) = (transaction + 1, true)
+  func produce(_ record: Record, to index: Int, epoch: Int, id: Int = 0) throws(Fenced) -> Int64 {
+    guard epoch == epochs[id, default: 0] else { throw Fenced() }
+    if running[id] == nil {
+      for index in partitions.indices { writeMarker(of: id, in: index) }
+      lastTransaction += 1
+      running[id] = lastTransaction
     }
+    if partitions[index].open[id] == nil { partitions[index].open[id] = partitions[index].end }
+    return producePlain(record, to: index, transaction: running[id, default: 0])
+  }
+
+  func producePlain(_ record: Record, to index: Int, transaction: Int = 0) -> Int64 {
     let offset = partitions[index].end
     partitions[index].entries.append(
       (StoredRecord(offset: offset, timestamp: 1, record: record), transaction))
-    (partitions[index].end, partitions[index].open) = (offset + 1, partitions[index].open ?? offset)
+    partitions[index].end += 1
     return offset
   }
 
-  func commit(epoch: Int) throws(Fenced) {
-    guard epoch == producerEpoch else { throw Fenced() }
-    isRunning = false
+  func commit(epoch: Int, id: Int = 0) throws(Fenced) {
+    guard epoch == epochs[id, default: 0] else { throw Fenced() }
+    running[id] = nil
   }
 
   // MARK: The brokers
 
+  private func writeMarker(of id: Int, in index: Int) {
+    if running[id] == nil && partitions[index].open.removeValue(forKey: id) != nil {
+      partitions[index].end += 1
+    }
+  }
+
   func writeMarker(in index: Int) {
-    if !isRunning && partitions[index].open.take() != nil { partitions[index].end += 1 }
+    for id in partitions[index].open.keys { writeMarker(of: id, in: index) }
   }
 
   func writeMarkers() { partitions.indices.forEach(writeMarker) }
@@ -73,7 +87,7 @@ final class SimulatedKafka {
 
   // MARK: Consumers
 
-  func stableEnd(of index: Int) -> Int64 { partitions[index].open ?? partitions[index].end }
+  func stableEnd(of index: Int) -> Int64 { partitions[index].open.values.min() ?? partitions[index].end }
 
   func committed(in index: Int) -> [StoredRecord] {
     let end = stableEnd(of: index)

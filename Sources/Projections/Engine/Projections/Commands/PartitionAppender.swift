@@ -51,8 +51,8 @@ struct LocalPartitionAppender: PartitionAppender {
 public typealias AppendForwarder =
   @Sendable ([Record], PartitionID, LogOffset) async throws(LogError) -> LogOffset
 
-/// A partition that any node of a cluster may lead. A follower passes its events to the leader of the cluster, and reads them in
-/// its own copy of the log.
+/// A partition that any node of a cluster may lead. On Kafka, that node commits the events itself. With etcd, a follower passes
+/// them to the leader of the cluster.
 struct ClusterPartitionAppender: PartitionAppender {
   let local: any PartitionAppender
   let log: EventLog
@@ -64,7 +64,8 @@ struct ClusterPartitionAppender: PartitionAppender {
 
   func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
     do throws(LogError) {
-      return log.acceptsAppends
+      let isShared = try log.partition(id).isShared
+      return isShared || log.acceptsAppends
         ? try await local.append(events, at: first) : try await forward(events, id, first)
     } catch {
       // The next attempt needs the events that were first.

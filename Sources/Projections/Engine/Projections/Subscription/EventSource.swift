@@ -169,7 +169,7 @@ public struct LocalEventSource: EventSource {
   }
 
   public func awaitLeader() async throws(LogError) {
-    if !log.acceptsAppends { try await log.passBarrierWaitingForLeader(time: SystemTime()) }
+    if log.mayLag { try await log.passBarrierWaitingForLeader(time: SystemTime()) }
   }
 
   public func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {
