@@ -248,7 +248,7 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
       do {
         let (time, excess) = (limits.time ?? Int64.min, bounds.totals.bytes - Int64(limits.bytes ?? Int.max))
         let first = try await search(id, bounds) {
-          $0.offset < limits.needed && ($0.totals.latest < time || $0.totals.bytes <= excess)
+          $0.offset < limits.needed && ($0.totals.retentionTime < time || $0.totals.bytes <= excess)
         }.offset
         // A backup may have begun during the search, or the limits may have been raised.
         guard let now = log.remoteRetention(of: partition), first > partition.extent().first.value,

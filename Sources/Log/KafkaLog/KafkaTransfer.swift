@@ -125,6 +125,7 @@ package struct KafkaTransfer {
     try await writer.change([id]) { _, bounds in
       guard let old = bounds, old.end < end else { return }
       bounds?.end = end
+      bounds?.omitted = 0
       bounds?.endsInGap = !old.isCompacted
       bounds?.sparseEnd = max(old.sparseEnd, end)
     }

@@ -141,6 +141,48 @@ import Testing
     #expect(ranges(reader) == [0..<1, 1..<4] && reader.batches.last?.batch.header.recordCount == 0)
   }
 
+  /// Each bit of `erased` stands for an offset.
+  @Test(arguments: [false, true]) func erasedOffsetsAreNoLoss(hasGap: Bool) throws {
+    let start: Int64 = hasGap ? 2 : 0
+    let ranges: [Range<Int64>] = hasGap ? [2..<5, 5..<6, 6..<8] : [0..<3, 3..<4, 4..<6]
+    for erased in Int64(1)..<64 {
+      let bits: Int64 = erased << start
+      var batches = try ranges.map { try batch($0).erasing { !(bits >> $0.offset).isMultiple(of: 2) } }
+      let kept = try batches.flatMap { try $0.records() }
+      // A log can move to Kafka again.
+      for _ in 0..<2 {
+        let markers = batches.indices.filter { batches[$0].header.attributes.isControl }
+        let (records, bounds) = try export(batches, hidden: Set(markers))
+        batches = try read(records, bounds).batches.map(\.batch)
+        let intact = batches.map(\.header).filter { !$0.lacksRecords(from: $0.baseOffset) }
+        let offsets: [Int64] = intact.flatMap { $0.baseOffset..<$0.nextOffset }
+        let copies = try batches.filter { !$0.header.attributes.isControl }.flatMap { try $0.records() }
+        #expect(offsets == Array(ranges.joined()) && copies == kept, "\(erased)")
+      }
+    }
+  }
+
+  @Test(arguments: [0, 1]) func anErasureDoesNotHideACompaction(compacted: Int) throws {
+    var (records, bounds) = try export([try batch(0..<4).erasing { $0.offset % 2 == 1 }])
+    records.remove(at: compacted)
+    bounds.sparseEnd = .max
+    let headers = try read(records, bounds).batches.map(\.batch.header)
+    #expect(headers.count { $0.lacksRecords(from: $0.baseOffset) } == 1)
+  }
+
+  @Test func aRecordFromTheFutureExpiresByItsArrivalAndIsFoundByItsTimestamp() throws {
+    let (records, bounds) = try export([try batch(0..<1), try batch(1..<2)])
+    let totals = records.compactMap { RecordStamp(of: $0.record)?.totals }
+    #expect(totals[1].latest == Int64.max / 2)
+    #expect(totals.map(\.retentionTime) == [0, 1000])
+    #expect(try LeaderRecord(LeaderRecord.bounds(id, bounds).encoded()) == .bounds(id, bounds))
+    var later = bounds.totals
+    for (timestamp, expected) in [(500, 1000), (1500, 1500), (-1, 2000)] as [(Int64, Int64)] {
+      later.add(bytes: 1, timestamp: timestamp, now: 2000)
+      #expect(later.retentionTime == expected && later.latest == .max / 2)
+    }
+  }
+
   @Test func recordsThatTheLeaderDeletesDuringTheReadAreNotCalledLost() throws {
     var (records, bounds) = try export([try batch(0..<3), try batch(3..<5)])
     let start = try PartitionImport.start(id, from: local(end: 0), to: bounds, isOutdated: false)

@@ -24,6 +24,7 @@ from ..harness.cluster import ETCD, KAFKA_SECRET, secret_of
 from ..harness.ports import free_ports
 from ..harness.postgres import Postgres
 from ..sync.accounts import IdentityProvider
+from ..tables.test_erasing import BANK, KEY, apply, await_balances, erase, pay
 from .broker import Broker, new_broker, strict_broker
 
 ON_KAFKA = {"event_log.engine": "kafka"}
@@ -97,6 +98,11 @@ def test_the_whole_log_moves_to_kafka_and_back_with_its_offsets(folder, kafka):
     node.options = [f"--set=kafka.listen={port}"]
     node.start()
     write_transactions(port, "orders", [([{"value": value}], value != "aborted") for value in ("one", "aborted", "two")])
+    node.run("log", "topic", "create", "bank")
+    apply(node, "bank", BANK)
+    for key in (KEY, "ben", KEY):
+        pay(node, (key, key, 1))
+    erase(node)
     node.stop()
     node.options, orders = [], records(node, "orders")
     assert [(offset, value) for offset, _, value in orders] == [(0, "one"), (4, "two")]
@@ -130,6 +136,10 @@ def test_the_whole_log_moves_to_kafka_and_back_with_its_offsets(folder, kafka):
     shutil.rmtree(node.data / "log")
     assert succeed(start(node), "cluster", "policy", "list").stdout.count("/on-") == 2
     assert records(node, "orders") == [*orders, (6, None, "three")]
+    # The erased offsets do not count as a loss.
+    pay(node, ("ben", "ben", 1))
+    node.run("replay", "--projection=bank")
+    await_balances(node, {"ben": 2})
     node.run("replay", "--verify")
 
 

@@ -40,6 +40,7 @@ struct PartitionBounds: Hashable, Sendable {
   var sparseEnd: Int64 = 0
   var purgedEnd: Int64 = 0
   var endsInGap = false
+  var omitted: Int64 = 0
   var totals = RunningTotals()
   var producersEnd: Int64 = 0
   var partCounts: [UInt32] = []
@@ -154,11 +155,12 @@ extension PartitionBounds {
       topicID: try UUID(field: message.topicID), first: message.first, end: message.end,
       kafkaFirst: message.kafkaFirst, kafkaEnd: message.kafkaEnd, epoch: message.epoch,
       deletedBefore: message.deletedBefore, sparseEnd: message.sparseEnd, purgedEnd: message.purgedEnd,
-      endsInGap: message.endsInGap,
-      totals: RunningTotals(bytes: message.totalBytes, latest: message.latestTimestamp),
+      endsInGap: message.endsInGap, omitted: message.omitted,
+      totals: RunningTotals(
+        bytes: message.totalBytes, latest: message.latestTimestamp, excess: message.timestampExcess),
       producersEnd: message.producersEnd, partCounts: message.partCounts)
     guard
-      [first, end, kafkaFirst, kafkaEnd, deletedBefore, purgedEnd, totals.bytes].allSatisfy(
+      [first, end, kafkaFirst, kafkaEnd, deletedBefore, purgedEnd, omitted, totals.bytes].allSatisfy(
         LeaderRecord.offsets.contains), first <= end, kafkaFirst <= kafkaEnd, epoch >= 0, sparseEnd >= 0,
       [0, RecordSplitter.keyGroups].contains(partCounts.count),
       partCounts.allSatisfy({ $0 <= RecordSplitter.partsMaximum })
@@ -171,6 +173,7 @@ extension PartitionBounds {
     (message.kafkaFirst, message.kafkaEnd, message.deletedBefore) = (kafkaFirst, kafkaEnd, deletedBefore)
     (message.sparseEnd, message.purgedEnd) = (sparseEnd, purgedEnd)
     (message.endsInGap, message.producersEnd) = (endsInGap, producersEnd)
+    (message.omitted, message.timestampExcess) = (omitted, totals.excess)
     (message.totalBytes, message.latestTimestamp) = (totals.bytes, totals.latest)
     message.partCounts = partCounts
     return message

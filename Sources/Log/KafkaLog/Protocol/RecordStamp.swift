@@ -34,6 +34,8 @@ struct RecordStamp: Hashable, Sendable {
   var startsSegment = false
   /// True if the offsets before this one are missing because a repair has given up their records.
   var followsGap = false
+  /// The number of offsets just before this one whose records were erased or hidden, and are not lost. A gap lies before them.
+  var omitted: Int64 = 0
   /// Set on the last record of a batch only.
   var producer: Producer?
   /// The record's own headers, if Kafka's cannot carry them.
@@ -98,6 +100,9 @@ struct RecordStamp: Hashable, Sendable {
       bytes.append(bigEndian: part.count)
     }
     if addedHeaders > 0 { bytes.append(addedHeaders) }
+    if omitted != 0 || totals.excess != 0 {
+      for number in [omitted, totals.excess] { bytes.append(bigEndian: number) }
+    }
     return RecordHeader(key: Self.headerKey, value: bytes)
   }
 }
@@ -138,6 +143,11 @@ extension RecordStamp {
       stamp.part = Part(number: try reader.readBigEndian(), count: try reader.readBigEndian())
     }
     if flags & 128 != 0 { stamp.addedHeaders = try reader.readByte() }
+    if !reader.isAtEnd {
+      stamp.omitted = try reader.readBigEndian()
+      stamp.totals.excess = try reader.readBigEndian()
+      guard LeaderRecord.offsets.contains(stamp.omitted) else { return nil }
+    }
     return LeaderRecord.offsets.contains(stamp.offset) && stamp.epoch >= 0 ? stamp : nil
   }
 }

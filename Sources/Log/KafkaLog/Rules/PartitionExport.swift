@@ -24,17 +24,17 @@ struct PartitionExport {
     let (header, from) = (batch.header, bounds.end)
     // A request to delete records may have put the first offset in the middle of a batch.
     let stored = isHidden ? [] : try batch.records().filter { $0.offset >= from }
+    let isIntact = !header.lacksRecords(from: header.baseOffset)
     // A repair puts a batch without records at a lost end.
-    if !bounds.isCompacted && (header.baseOffset > from || header.recordCount == 0) {
-      bounds.endsInGap = true
+    if header.baseOffset > from || header.recordCount == 0 && !isIntact {
+      (bounds.endsInGap, bounds.omitted) = (bounds.endsInGap || !bounds.isCompacted, 0)
     }
+    bounds.end = max(from, header.baseOffset)
     if Int64(stored.count) != header.nextOffset - from {
       bounds.sparseEnd = max(bounds.sparseEnd, header.nextOffset)
     }
     if !stored.isEmpty {
-      bounds.totals.bytes += Int64(header.totalBytes)
-      // Records without a timestamp are as old as their arrival.
-      bounds.totals.latest = max(bounds.totals.latest, header.maxTimestamp < 0 ? now : header.maxTimestamp)
+      bounds.totals.add(bytes: header.totalBytes, timestamp: header.maxTimestamp, now: now)
       if Self.producer(of: header) != nil { bounds.producersEnd = header.nextOffset }
     }
     for (index, entry) in stored.enumerated() {
@@ -42,13 +42,24 @@ struct PartitionExport {
         topicID: bounds.topicID, offset: entry.offset, epoch: epoch, timestamp: entry.timestamp,
         endsBatch: index == stored.count - 1, startsSegment: startsSegment && index == 0,
         followsGap: exchange(&bounds.endsInGap, with: false))
-      stamp.totals = bounds.totals
+      skip(to: entry.offset, isIntact: isIntact)
+      bounds.end += 1
+      (stamp.totals, stamp.omitted) = (bounds.totals, exchange(&bounds.omitted, with: 0))
       if stamp.endsBatch { stamp.producer = Self.producer(of: header) }
       var record = entry.record
       record.timestamp = entry.timestamp > 0 ? min(entry.timestamp, now) : now
       splitter.append(record, adding: events.missingAttributes(of: entry), stamp, &bounds, to: &records)
     }
-    (bounds.end, bounds.epoch) = (header.nextOffset, epoch)
+    skip(to: header.nextOffset, isIntact: isIntact)
+    bounds.epoch = epoch
+  }
+
+  /// Passes offsets that get no record in Kafka.
+  ///
+  /// - Parameter isIntact: false if their batch has lost records to a compaction or a repair.
+  private mutating func skip(to offset: Int64, isIntact: Bool) {
+    if offset > bounds.end { bounds.omitted = isIntact ? bounds.omitted + offset - bounds.end : 0 }
+    bounds.end = offset
   }
 
   private static func producer(of header: RecordBatchHeader) -> RecordStamp.Producer? {

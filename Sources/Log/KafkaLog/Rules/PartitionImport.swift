@@ -105,10 +105,11 @@ struct PartitionImport {
       guard batch.header.nextOffset > limit else { return batch }
       let (offsets, epoch) = (batch.header.baseOffset..<limit, batch.header.leaderEpoch)
       let records = batch.header.attributes.isControl ? [] : try batch.records().filter { $0.offset < limit }
-      if records.isEmpty && batch.header.recordCount > 0 {
-        return try Self.marker(covering: offsets, epoch: epoch)
-      }
-      return try RecordBatch(read: records, covering: offsets, leaderEpoch: epoch)
+      let cut =
+        records.isEmpty && batch.header.recordCount > 0
+        ? try Self.marker(covering: offsets, epoch: epoch)
+        : try RecordBatch(read: records, covering: offsets, leaderEpoch: epoch)
+      return batch.header.attributes.hasErasedRecords ? cut.markedAsIntact : cut
     }
   }
 
@@ -174,30 +175,27 @@ struct PartitionImport {
     else { return }
     if next < bounds.end { try requireSparse(before: bounds.end, bounds) }
     try endBatch(by: nil)
-    guard end < bounds.end else { return }
-    let offsets = max(end, bounds.end - Int64(Int32.max))..<bounds.end
-    // Readers take a batch without records for a loss, and skip a marker.
-    let filler =
-      bounds.endsInGap
-      ? try RecordBatch(read: [], covering: offsets, leaderEpoch: bounds.epoch)
-      : try Self.marker(covering: offsets, epoch: bounds.epoch)
-    batches.append(Batch(batch: filler, startsSegment: false, gap: nil))
-    end = bounds.end
+    for (limit, isOmitted) in [(bounds.end - bounds.omitted, false), (bounds.end, true)] where end < limit {
+      let offsets = max(end, limit - Int64(Int32.max))..<limit
+      // Readers take a batch without records for a loss, and skip a marker.
+      let filler =
+        bounds.endsInGap && !isOmitted
+        ? try RecordBatch(read: [], covering: offsets, leaderEpoch: bounds.epoch)
+        : try Self.marker(covering: offsets, epoch: bounds.epoch)
+      batches.append(Batch(batch: isOmitted ? filler.markedAsIntact : filler, startsSegment: false, gap: nil))
+      end = limit
+    }
   }
 
   /// The end of a transaction without records.
   private static func marker(covering offsets: Range<Int64>, epoch: Int32) throws -> RecordBatch {
     let marker = try RecordBatch(
       ending: .commit, producerID: .max, producerEpoch: 0, coordinatorEpoch: 0, timestamp: 0)
-    var (header, bytes) = (marker.header, marker.bytes)
+    var header = marker.header
     (header.baseOffset, header.lastOffsetDelta, header.leaderEpoch) = (
       offsets.lowerBound, Int32(offsets.count - 1), epoch
     )
-    bytes.withMutableReadableBytes { memory in
-      guard let start = memory.baseAddress else { preconditionFailure("a batch has a header") }
-      BatchFinalizer.seal(&header, recordBytes: memory.count - RecordBatchHeader.byteCount, at: start)
-    }
-    return RecordBatch(trusted: header, bytes: bytes)
+    return marker.replacingHeader(with: header)
   }
 
   private func requireSparse(before offset: Int64, _ bounds: PartitionBounds) throws {
@@ -220,14 +218,25 @@ struct PartitionImport {
   /// A batch also covers the offsets before its records, because readers take a gap between two batches for a loss.
   private mutating func endBatch(by producer: RecordStamp.Producer?) throws {
     guard let first = firstStamp.take() else { return }
-    let offsets = max(first.followsGap ? first.offset : end, next - Int64(Int32.max))..<next
+    let intact = max(end, first.offset - first.omitted)
+    let offsets = max(first.followsGap ? intact : end, next - Int64(Int32.max))..<next
     let isWhole =
       producer.map { Int($0.recordCount) == offsets.count && offsets.count == pending.count } == true
-    let batch = try RecordBatch(
+    var batch = try RecordBatch(
       read: exchange(&pending, with: []), covering: offsets, leaderEpoch: first.epoch,
       producer: isWhole ? producer?.sequence : nil)
-    let gap = first.followsGap && first.offset > end ? end..<first.offset : nil
+    if intact <= offsets.lowerBound && offsets.lowerBound < first.offset { batch = batch.markedAsIntact }
+    let gap = first.followsGap && intact > end ? end..<intact : nil
     batches.append(Batch(batch: batch, startsSegment: first.startsSegment, gap: gap))
     end = offsets.upperBound
+  }
+}
+
+extension RecordBatch {
+  /// A copy whose offsets without records count as neither lost nor compacted.
+  fileprivate var markedAsIntact: RecordBatch {
+    var changed = header
+    changed.attributes.hasErasedRecords = true
+    return replacingHeader(with: changed)
   }
 }

@@ -3,6 +3,21 @@ struct RunningTotals: Hashable, Sendable {
   var bytes: Int64 = 0
   /// The latest timestamp, in milliseconds since 1970.
   var latest: Int64 = 0
+  /// The difference between `latest` and `retentionTime`. It is stored instead of that time, because it is usually 0.
+  var excess: Int64 = 0
+
+  /// The latest timestamp if no batch counts as later than its arrival. By `latest`, one record from the future would keep all
+  /// later records from expiring, even after its own deletion.
+  var retentionTime: Int64 { latest &- excess }
+
+  /// Records without a timestamp are as old as their arrival.
+  mutating func add(bytes count: Int, timestamp: Int64, now: Int64) {
+    let time = timestamp < 0 ? now : timestamp
+    let retained = max(retentionTime, min(time, now))
+    bytes += Int64(count)
+    latest = max(latest, time)
+    excess = latest &- retained
+  }
 }
 
 /// Finds by bisection the place in Kafka at which the records of a partition stop being too early. It does no I/O.

@@ -49,7 +49,7 @@ public struct RecordBatch: Sendable {
   }
 
   /// A copy with another header and a new checksum.
-  func replacingHeader(with header: RecordBatchHeader) -> RecordBatch {
+  package func replacingHeader(with header: RecordBatchHeader) -> RecordBatch {
     var (header, changed) = (header, bytes)
     changed.withMutableReadableBytes { memory in
       guard let start = memory.baseAddress else { preconditionFailure("a batch has a header") }

@@ -128,10 +128,16 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
   /// True if a repair has given up records between the last one and `end`.
   var endsInGap: Bool = false
 
+  /// The number of offsets just before `end` whose records were erased, or are hidden from readers of committed records.
+  var omitted: Int64 = 0
+
   /// The size of all batches so far, deleted ones included, and their latest timestamp.
   var totalBytes: Int64 = 0
 
   var latestTimestamp: Int64 = 0
+
+  /// The milliseconds by which that timestamp would be lower if no batch counted as later than its arrival.
+  var timestampExcess: Int64 = 0
 
   /// The offset after the last batch of an idempotent producer.
   var producersEnd: Int64 = 0
@@ -158,6 +164,8 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
     .plain(13, .int64, MemoryLayout<Self>.offset(of: \.latestTimestamp)),
     .plain(14, .int64, MemoryLayout<Self>.offset(of: \.producersEnd)),
     .packed(15, .uint32, MemoryLayout<Self>.offset(of: \.partCounts)),
+    .plain(20, .int64, MemoryLayout<Self>.offset(of: \.omitted)),
+    .plain(21, .int64, MemoryLayout<Self>.offset(of: \.timestampExcess)),
   ])
 }
 
