@@ -17,10 +17,6 @@ extension NodeConfiguration {
   package func checkCombinations(inCluster: Bool = false) throws {
     let inCluster = inCluster || isInCluster
     var conflicts: [String] = []
-    if sync.partitions > 1 && history.sync != .unlimited {
-      conflicts.append(
-        "history.sync cannot be set with sync.partitions: a baseline replaces the events of one partition")
-    }
     if isOnKafka && KafkaFeature.isEnabled(in: self) {
       conflicts.append(
         "kafka.listen cannot be set with \(logSetting): that cluster cannot keep the producers and transactions of another broker, so connect the clients to that cluster"

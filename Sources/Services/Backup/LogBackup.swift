@@ -216,7 +216,10 @@ package struct LogRestore {
       "restoring the log", segments.reduce(0) { $0 + $1.entry.bytes })
     var remaining = topics
     for topic in topics where source.moment != nil && domains.contains(topic.name) {
-      guard copies["\(topic.id)/0"]?.last?.extent.first ?? 0 > 0 else { continue }
+      let latest = topic.partitions.compactMap { copies["\(topic.id)/\($0.index)"]?.last }
+      guard latest.count == topic.partitions.count, latest.contains(where: { $0.extent.first > 0 }) else {
+        continue
+      }
       let baselines = topics.first { $0.name.text == TopicName.baselinePrefix + topic.name.text }
       try await restore(bounded: topic, with: baselines, advance)
       remaining.removeAll { $0 == topic || $0 == baselines }
@@ -231,29 +234,37 @@ package struct LogRestore {
     }
   }
 
-  /// Restores a domain with a limit of history to a moment. Its events must begin in the backup from which its baseline is taken.
+  /// Restores a domain with a limit of history to a moment. All its partitions must begin in the backup from which its baseline is taken.
   private func restore(
     bounded topic: TopicDescription, with baselines: TopicDescription?, _ advance: BackupObserver.Advance
   )
     async throws
   {
-    let events = copies["\(topic.id)/0"] ?? []
-    for (index, start) in events.enumerated().reversed() {
-      let first = start.extent.first
-      guard first <= source.moment?.end(of: 0, in: topic.id) ?? 0 else { continue }
+    for backup in source.manifests.map(\.id).reversed() {
+      let partitions = topic.partitions.compactMap { id -> (id: PartitionID, copies: [Copy])? in
+        let events = Array((copies["\(topic.id)/\(id.index)"] ?? []).drop { $0.backup != backup })
+        let moment = source.moment?.end(of: id.index, in: topic.id) ?? 0
+        guard let start = events.first, start.extent.first <= moment else { return nil }
+        return (id, events)
+      }
+      guard partitions.count == topic.partitions.count else { continue }
+      let isTrimmed = partitions.contains { $0.copies[0].extent.first > 0 }
       if let baselines {
         // The baseline describes an earlier state, even if it was written after the moment.
-        let rows = (copies["\(baselines.id)/0"] ?? []).filter { $0.backup == start.backup && first > 0 }
+        let rows = (copies["\(baselines.id)/0"] ?? []).filter { $0.backup == backup && isTrimmed }
         _ = try await write(baselines.partitions[0], of: baselines.id, from: rows, isWhole: true, advance)
-      } else if first > 0 {
+      } else if isTrimmed {
         continue
       }
-      let connected = events[index...].filter { $0.start <= start.extent.end }
-      let written = try await write(topic.partitions[0], of: topic.id, from: connected, advance)
-      if written.hasReachedMoment || connected.count == events.count - index { return }
-      return try source.lose(
-        "the events of \(topic.name) after the backup \(start.backup): its limit of history has deleted them before the next one"
-      )
+      for (id, events) in partitions {
+        let connected = events.filter { $0.start <= events[0].extent.end }
+        let written = try await write(id, of: topic.id, from: connected, advance)
+        if written.hasReachedMoment || connected.count == events.count { continue }
+        try source.lose(
+          "the events of \(id) after the backup \(backup): its limit of history has deleted them before the next one"
+        )
+      }
+      return
     }
     throw CommandFailure(
       .data, "the history of \(topic.name) is limited, and begins after that moment in the backups",

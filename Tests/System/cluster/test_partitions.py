@@ -18,7 +18,9 @@ from websockets.exceptions import WebSocketException
 from ..clients import sync_client_peer as sync
 from ..harness import Node, free_port, wait
 from ..harness.cluster import Cluster, signal_with_etcd
+from ..harness.moments import moment
 from ..harness.postgres import Postgres
+from ..node.test_history import QUICK, in_postgres, wait_for_trim
 from ..sync.accounts import IdentityProvider
 from .applications import Pusher
 from .test_gateways import Ports, forwarded, new_users, presence
@@ -115,7 +117,7 @@ def led_partitions(nodes):
 
 
 @contextlib.contextmanager
-def pushing(cluster):
+def pushing(cluster, verifies=True):
     """Keeps clients at work in all partitions. Yields a function that sends them to a node, and waits for more pushes of each."""
     pushers = [Pusher(cluster.nodes[0].sync, cluster.issuer, user.space) for _ in range(12) for user in new_users(cluster)]
     is_over = threading.Event()
@@ -144,7 +146,8 @@ def pushing(cluster):
         future.result()
         assert pusher.pull(0) == pusher.records
     cluster.settle()
-    cluster.leader().run("replay", "--verify")
+    if verifies:
+        cluster.leader().run("replay", "--verify")
 
 
 @pytest.mark.any_engine
@@ -301,25 +304,83 @@ def test_all_nodes_switch_to_rebuilt_tables_and_the_change_topic_has_every_space
     wait("the changes", is_published)
 
 
-def test_a_topic_keeps_its_partitions_through_a_backup_and_refuses_others(folder, provider):
-    with Node(folder / "node") as node, Node(folder / "restored") as restored:
+def has_no_events(node):
+    return not any(path.read_bytes().strip(b"\0") for path in node.data.glob("log/sync-*/*.log"))
+
+
+@pytest.mark.long
+@pytest.mark.any_engine
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+def test_history_is_trimmed_while_nodes_decide_hang_die_and_join(folder, provider, store):
+    def settings(node):
+        return sync_settings(node, provider) | QUICK | {"history.sync": "2s"} | tables
+
+    with contextlib.ExitStack() as stack:
+        tables = in_postgres(stack.enter_context(Postgres(folder / "postgres"))) if store == "postgres" else {}
+        cluster = stack.enter_context(Cluster(folder, 3, settings, fails_over=True)).start()
+        cluster.issuer = provider.url
+        with pushing(cluster, verifies=False) as go_on:
+            leader, frozen = cluster.leader(), cluster.followers()[0]
+            go_on(leader)
+            wait_for_trim(leader, "sync")
+            frozen.process.send_signal(signal.SIGSTOP)
+            go_on(leader)
+            wait_for_trim(leader, "sync")
+            frozen.process.send_signal(signal.SIGCONT)
+            cluster.settle()
+            go_on(frozen)
+
+            leader.kill()
+            go_on(cluster.leader())
+            wait_for_trim(cluster.leader(), "sync")
+            leader.launch()
+            cluster.settle()
+            new = cluster.new_node()
+            cluster.join(new)
+            new.launch()
+            cluster.settle()
+            go_on(new)
+        wait_for_trim(cluster.leader(), "sync")
+        for node in cluster.nodes:
+            node.wait_until("the removal of the events", lambda: has_no_events(node), ignoring=OSError)
+            # A verification fails if the node drops the tables meanwhile.
+            node.wait_until("a verification", lambda: node.run("replay", "--verify"), ignoring=AssertionError)
+
+
+def test_a_topic_keeps_its_partitions_through_a_trim_and_a_backup_and_refuses_others(folder, provider):
+    def push_and_back_up():
+        for pusher in pushers:
+            pusher.push()
+        node.run("backup", "create", folder / "backup", *node.arguments())
+
+    def restore(name, count, *options):
+        with Node(folder / name, node.settings) as restored:
+            restored.run("recover", "--yes", folder / "backup", *options, *restored.arguments())
+            restored.start()
+            for pusher in pushers:
+                # A restore gives later cursors to all records.
+                assert {record for _, record in pusher.pull(0)} == {record for _, record in pusher.records[:count]}
+            restored.run("replay", "--verify")
+
+    with Node(folder / "node", QUICK | {"history.sync": "1s"}) as node:
         node.settings |= sync_settings(node, provider)
         pushers = [Pusher(node.sync, provider.url, f"user-{number}") for number in range(12)]
         node.start()
         for pusher in pushers:
             pusher.push()
         assert "created with" in node.run("log", "topic", "alter", "sync", "--partitions=7", code=64).stderr
-        node.run("backup", "create", folder / "backup", *node.arguments())
+        wait_for_trim(node, "sync")
+        node.wait_until("the removal of the events", lambda: has_no_events(node), ignoring=OSError)
         node.stop()
 
-        for wrong, message in [({"sync.partitions": 1}, "has 6 partitions"), ({"history.sync": "1d"}, "cannot be set")]:
-            other = Node(node.folder, node.settings | wrong)
-            assert message in other.run("serve", *other.arguments(), code=None).stderr
+        other = Node(node.folder, node.settings | {"sync.partitions": 1})
+        assert "has 6 partitions" in other.run("serve", *other.arguments(), code=None).stderr
 
-        restored.settings |= node.settings
-        restored.run("recover", "--yes", folder / "backup", *restored.arguments())
-        restored.start()
-        for pusher in pushers:
-            # A restore gives later cursors to all records.
-            assert [record for _, record in pusher.pull(0)] == [record for _, record in pusher.records]
-        restored.run("replay", "--verify")
+        node.settings["history.sync"] = "all"
+        node.start()
+        push_and_back_up()
+        between = moment(node)
+        push_and_back_up()
+        node.stop()
+        restore("whole", 3)
+        restore("moment", 2, "--as-of", between)

@@ -57,7 +57,8 @@ def first_segment(node, topic):
 
 def wait_for_trim(node, projection):
     """Waits until all events so far are deleted, and the tables were built without them."""
-    end = node.metrics()[f'varve_projection_position{{projection="{projection}",partition="0"}}']
+    prefix = f'varve_projection_position{{projection="{projection}",'
+    end = sum(value for name, value in node.metrics().items() if name.startswith(prefix))
     node.wait_until(
         f"the renewal of {projection} at {end}",
         lambda: any(line["first"] >= end for line in node.lines("tables renewed", projection=projection)),

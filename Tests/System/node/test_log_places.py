@@ -299,7 +299,6 @@ def test_the_documented_combinations_are_refused_with_their_reasons(folder):
         "kafka.listen": "127.0.0.1:0",
         "sync.http.listen": "127.0.0.1:0",
         "sync.blobs.store": "disk",
-        "sync.partitions": 2,
         "sync.trial_accounts": True,
         "files.disks": {"a": {"path": "a"}},
         "files.mounts": ["."],
@@ -307,7 +306,7 @@ def test_the_documented_combinations_are_refused_with_their_reasons(folder):
     bootstrap = {"bootstrap.secret": "s" * 32, "node": "n1", "bootstrap.nodes": {"n1": "127.0.0.1", "n2": "127.0.0.2"}}
     refusals = ""
     for place in (on_kafka(NOBODY), {f"cluster.{key}": value for key, value in bootstrap.items()}):
-        node = Node(folder, settings | HISTORY | place)
+        node = Node(folder, settings | place)
         refusals += node.run("config", "check", *node.arguments(), code=BAD_CONFIGURATION).stderr
     page = (ROOT / "docs/operating/log-places.md").read_text().partition("## What is refused")[2]
     documented = re.findall(r"^\| `(.+?)` \| (.+) \| (.+) \|$", page, re.M)

@@ -53,6 +53,7 @@ def test_a_damaged_version_is_not_taken_for_another_format(folder):
 def test_config_check_refuses_what_a_start_refuses_and_writes_nothing(folder):
     node = Node(folder)
     node.run("config", "check")
-    for settings in (["lisen=1"], ["sync.partitions=2", "history.sync=1h"], ["cluster.bootstrap.nodes=n1=host"]):
+    conflict = ["event_log.engine=kafka", "event_log.kafka.brokers=host:9092", "kafka.listen=127.0.0.1:9092"]
+    for settings in (["lisen=1"], [f"cluster.bootstrap.secret={'s' * 32}", *conflict], ["cluster.bootstrap.nodes=n1=host"]):
         assert settings[-1].split("=")[0] in node.run("config", "check", *(f"--set={text}" for text in settings), code=78).stderr
     assert list(folder.iterdir()) == []

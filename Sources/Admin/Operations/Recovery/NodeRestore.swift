@@ -264,7 +264,8 @@ package struct NodeRestore {
     let topicID = try log.topic(domain.topic).id
     guard source.manifests.count == 2,
       let end = earlier.partitions.first(where: { $0.topicID == topicID })?.end,
-      try await Baseline.current(of: domain.topic, in: log.events)?.offset.value ?? 0 <= end
+      try await Baseline.current(of: domain.topic, in: log.events)?.positions[PartitionID(domain.topic, 0)]
+        ?? 0 <= end
     else { return }
     let edited = try await stripes.files { stripe in
       if stripe.entry(among: entries[stripe.backupKey.name] ?? []) != nil { return false }

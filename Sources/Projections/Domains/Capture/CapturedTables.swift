@@ -112,7 +112,7 @@ public struct CapturedTables: Sendable {
       {
         if case .integer(let offset) = row["event_offset"] { requests.append((offset, event)) }
       }
-      next = baseline.offset
+      next = baseline.offset(in: partition)
     } else {
       next = try await source.extent(of: partition).first
     }

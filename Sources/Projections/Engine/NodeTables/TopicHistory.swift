@@ -26,7 +26,7 @@ package final class TopicHistory: Sendable {
   private let scope: FeatureScope
   private let failures = LockedValue<[Work: Failure]>([:])
   /// The start of the log for which all tables are renewed.
-  private let renewed = LockedValue(LogOffset.zero)
+  private let renewed = LockedValue<Positions>([:])
 
   package init(
     of topic: TopicName, trims: Hold, _ scope: FeatureScope,
@@ -60,7 +60,7 @@ package final class TopicHistory: Sendable {
   }
 
   /// It takes all steps before the next trim, or former tables would pile up on a node that trims all the time.
-  private func renew(_ projection: some Projection, from start: LogOffset, _ open: OpenProjections)
+  private func renew(_ projection: some Projection, from start: Positions, _ open: OpenProjections)
     async throws
   {
     // An operator's rebuild may be waiting for its swap; then come this rebuild, and the removal of the former tables.

@@ -175,9 +175,7 @@ private final class CompiledTables: PublishedTables {
       throw EngineError.unknown(kind: "projection", name: name.text)
     }
     if case .positions(let goal) = end, let base = earlier.nearest(to: goal.mapValues(\.value), of: build),
-      try await engine.log.events.extent(of: PartitionID(projection.topic, 0)).first.value <= base.positions
-        .values.min()
-        ?? 0
+      try await base.positions.reaches(engine.log.events.boundedStart(of: projection.topic) ?? [:])
     {
       _ = try await base.copy(to: file, on: pool)
     }

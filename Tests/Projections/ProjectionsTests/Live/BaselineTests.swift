@@ -35,14 +35,22 @@ private struct Refusal: HistoryDependent {
 }
 
 extension EngineFixture {
-  fileprivate func trim(
-    before offset: LogOffset, _ engine: ProjectionEngine, _ log: EventLog,
-    dependent: (any HistoryDependent)? = nil
-  ) async throws {
-    let trimmer = HistoryTrimmer(of: topic, to: HistoryLimit(.seconds(1)), in: log, engine: engine) {
-      [domain] in [domain]
+  fileprivate func positions(_ offsets: [Int64]) -> Positions {
+    Positions(uniqueKeysWithValues: offsets.enumerated().map { (PartitionID(topic, $0.offset), $0.element) })
+  }
+
+  fileprivate func trimmer(_ engine: ProjectionEngine) -> HistoryTrimmer {
+    HistoryTrimmer(of: topic, to: HistoryLimit(.seconds(1)), in: engine.log, engine: engine) { [domain] in
+      [domain]
     }
-    try await withLoop { try await trimmer.run(.trim(before: offset), dependent: dependent, on: $0) }
+  }
+
+  fileprivate func trim(
+    before offsets: Int64..., in engine: ProjectionEngine, dependent: (any HistoryDependent)? = nil
+  ) async throws {
+    try await withLoop {
+      try await trimmer(engine).run(.trim(before: positions(offsets)), dependent: dependent, on: $0)
+    }
   }
 }
 
@@ -55,10 +63,10 @@ extension EngineFixture {
       try await accounts.submit(.open("a", balance: 10), id: ByteBuffer("once"))
       try await accounts.submit(.open("b", balance: 0))
       try await accounts.submit(.move(from: "a", to: "b", cents: 4))
-      try await fixture.trim(before: 1, engine, log)
+      try await fixture.trim(before: 1, in: engine)
       // This baseline is completed, but its events stay.
       await #expect(throws: HistoryObstacle.self) {
-        try await fixture.trim(before: 2, engine, log, dependent: Refusal())
+        try await fixture.trim(before: 2, in: engine, dependent: Refusal())
       }
       #expect(try log.topic(fixture.topic).partitions[0].extent().first == 1)
       // And this one is unfinished.
@@ -66,14 +74,54 @@ extension EngineFixture {
       var piece = Varve_Projections_V1_BaselineRows()
       (piece.previous, piece.data) = (records.nextOffset.value - 1, ByteBuffer("torn"))
       try await records.append(EncodedCommand.record(ByteBuffer("accounts"), piece))
-      #expect(try await Baseline.current(of: fixture.topic, in: log.events)?.offset == 2)
+      #expect(try await Baseline.current(of: fixture.topic, in: log.events)?.contents.offsets == [2])
     }
     try await fixture.rebuild(fixture.domain)
-    try await fixture.withEngine { engine, log in
+    try await fixture.withEngine { engine, _ in
       let accounts = try await engine.open(fixture.domain)
       #expect(try await accounts.balances() == ["a": 6, "b": 4])
       #expect(try await accounts.submit(.open("a", balance: 10), id: ByteBuffer("once")).isRepeated)
-      try await fixture.trim(before: 3, engine, log)
+      try await fixture.trim(before: 3, in: engine)
+    }
+    #expect(try await fixture.verify().holds)
+  }
+
+  @Test(arguments: StoreKind.tested)
+  func oneBaselineServesAllPartitionsWhicheverHaveLostTheirEvents(_ kind: StoreKind) async throws {
+    let fixture = try EngineFixture(kind)
+    try await fixture.withEngine { engine, log in
+      try await log.alterTopic(fixture.topic) { $0.partitions = 3 }
+      let accounts = try await engine.open(fixture.domain)
+      for number in 0..<30 { try await accounts.submit(.open("\(number)", balance: 1)) }
+      func renew(from first: [Int64], expecting offsets: [Int64]) async throws {
+        let start = fixture.positions(first)
+        #expect(try await log.events.boundedStart(of: fixture.topic) == start)
+        #expect(try await Baseline.current(of: fixture.topic, in: log.events)?.contents.offsets == offsets)
+        for isDone in [false, true] {
+          let result = try await fixture.withLoop {
+            try await engine.renewTables(of: fixture.domain, from: start, on: $0)
+          }
+          #expect(result == isDone)
+          try await engine.adoptCurrentTables()
+        }
+        #expect(try await accounts.balances().count == 30)
+      }
+
+      // This leaves the state of a crash between two deletions. The first partition has no event in the baseline.
+      let consumer = try ConsumerName("billing")
+      try await log.commit(consumer, PartitionID(fixture.topic, 2), position: 1)
+      await #expect(throws: HistoryObstacle.self) { try await fixture.trim(before: 0, 2, 3, in: engine) }
+      try await log.deleteRecords(in: PartitionID(fixture.topic, 1), before: 2)
+      try await renew(from: [0, 2, 0], expecting: [0, 2, 3])
+
+      try await fixture.trim(before: 1, 2, 1, in: engine)
+      try await renew(from: [1, 2, 1], expecting: [1, 2, 3])
+      let baseline = try #require(try await Baseline.current(of: fixture.topic, in: log.events))
+      #expect(throws: EngineError.self) { try baseline.require(.offset(2)) }
+      try baseline.require(.offset(3))
+
+      try await fixture.withLoop { try await fixture.trimmer(engine).run(.rescue, on: $0) }
+      #expect(try await Baseline.current(of: fixture.topic, in: log.events)?.positions.total == 30)
     }
     #expect(try await fixture.verify().holds)
   }
@@ -90,7 +138,7 @@ extension EngineFixture {
       }
       try await engine.readModels.makeCurrent(accounts.generation)
       for name in ["b", "c"] { try await accounts.submit(.open(name, balance: 1)) }
-      try await fixture.trim(before: 2, engine, log)
+      try await fixture.trim(before: 2, in: engine)
       try await engine.readModels.makeCurrent(rebuilt.generation)
       try await engine.adoptCurrentTables()
       #expect(accounts.generation.number == 3)
@@ -110,9 +158,9 @@ extension EngineFixture {
         }
       }
       let records = try await HistoryTrimmer.prepare(fixture.topic, in: log)
-      await #expect(throws: HistoryObstacle.self) { try await fixture.trim(before: 1, engine, log) }
+      await #expect(throws: HistoryObstacle.self) { try await fixture.trim(before: 1, in: engine) }
       let end = records.nextOffset
-      await #expect(throws: HistoryObstacle.self) { try await fixture.trim(before: 1, engine, log) }
+      await #expect(throws: HistoryObstacle.self) { try await fixture.trim(before: 1, in: engine) }
       #expect(records.nextOffset == end)
       #expect(try log.topic(fixture.topic).partitions[0].extent().first == .zero)
     }
@@ -122,7 +170,7 @@ extension EngineFixture {
     let fixture = try EngineFixture()
     try await fixture.withEngine { engine, log in
       try await engine.open(fixture.domain).submit(.open("a", balance: 10))
-      try await fixture.trim(before: 1, engine, log)
+      try await fixture.trim(before: 1, in: engine)
       try await fixture.withLoop { loop in
         let store = try await Store.openInMemory(on: loop)
         let refusing = try await Replay(

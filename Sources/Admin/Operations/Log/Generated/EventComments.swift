@@ -298,8 +298,8 @@ enum EventComments {
     varve.projections.v1.BaselineRows.previous The offset of the last BaselineCompleted before this record; -1 if there is none.
     varve.projections.v1.BaselineRows.data Encoded rows. A row may continue in the next record.
     varve.projections.v1.BaselineCompleted A baseline was read back from the log and verified.
-    varve.projections.v1.BaselineCompleted.offset The rows are the result of the domain's events before this offset.
-    varve.projections.v1.BaselineCompleted.time_ms The time of the last of these events.
+    varve.projections.v1.BaselineCompleted.offsets The rows are the result of the domain's events before these offsets, of which each partition has one.
+    varve.projections.v1.BaselineCompleted.time_ms The time of the latest of these events.
     varve.projections.v1.BaselineProjection The tables of one projection in a baseline.
     varve.projections.v1.BaselineProjection.migrations The number of migrations that its tables had.
     varve.projections.v1.BaselineProjection.tables Those of the schema come before those that events have created.

@@ -1,12 +1,22 @@
 package import Core
 package import Database
-package import Log
+public import Log
 
 /// The offset of the next event in each partition.
-package typealias Positions = [PartitionID: Int64]
+public typealias Positions = [PartitionID: Int64]
 
 extension Positions {
   package func reaches(_ goal: Positions) -> Bool { goal.allSatisfy { self[$0.key, default: 0] >= $0.value } }
+
+  /// The number of offsets before these positions, in all partitions.
+  var total: Int64 { values.reduce(0, &+) }
+
+  /// Throws `.behind` if tables at these positions need events from before the start of the log.
+  func require(start: Positions) throws(EngineError) {
+    for first in start.tokens where self[first.partition, default: 0] < first.next.value {
+      throw .behind(first.partition, tables: LogOffset(self[first.partition, default: 0]), log: first.next)
+    }
+  }
 
   package func distance(to goal: Positions) -> Int {
     goal.reduce(0) { $0 + Int(Swift.max(0, $1.value - self[$1.key, default: 0])) }

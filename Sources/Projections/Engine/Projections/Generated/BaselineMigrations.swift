@@ -11,10 +11,11 @@ enum BaselineMigrations {
     Migration(
       1, "origin",
       #"""
-        -- The offset of the baseline from which these tables were built. Only such tables have this one, and a verification ignores it.
+        -- The offsets of the baseline from which these tables were built. Only such tables have this one, and a verification ignores it.
         CREATE TABLE varve_baseline (
+          partition INTEGER NOT NULL,
           next_offset INTEGER NOT NULL,
-          PRIMARY KEY (next_offset)
+          PRIMARY KEY (partition)
         ) STRICT, WITHOUT ROWID;
         """#),
   ]

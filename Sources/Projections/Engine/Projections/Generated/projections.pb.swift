@@ -112,10 +112,10 @@ public struct Varve_Projections_V1_BaselineRows: Protobuf.Message {
 public struct Varve_Projections_V1_BaselineCompleted: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
-  /// The rows are the result of the domain's events before this offset.
-  public var offset: Int64 = 0
+  /// The rows are the result of the domain's events before these offsets, of which each partition has one.
+  public var offsets: [Int64] = []
 
-  /// The time of the last of these events.
+  /// The time of the latest of these events.
   public var timeMs: Int64 = 0
 
   public var projections: [Varve_Projections_V1_BaselineProjection] = []
@@ -123,7 +123,7 @@ public struct Varve_Projections_V1_BaselineCompleted: Protobuf.Message {
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.projections.v1.BaselineCompleted", [
-    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.offset)),
+    .packed(1, .int64, MemoryLayout<Self>.offset(of: \.offsets)),
     .plain(2, .int64, MemoryLayout<Self>.offset(of: \.timeMs)),
     .repeated(3, Varve_Projections_V1_BaselineProjection.self, MemoryLayout<Self>.offset(of: \.projections)),
   ])

@@ -52,8 +52,8 @@ public struct RestorableTable: Sendable {
   }
 }
 
-/// The rows of a topic's projections at an offset, stored as records of the log. They take the place of the events before that
-/// offset. docs/internals/bounded-history.md explains the design.
+/// The rows of a topic's projections at one offset of each partition, stored as records of the log. They take the place of the events
+/// before those offsets. docs/internals/bounded-history.md explains the design.
 public struct Baseline: Sendable {
   private static let originSchema = Schema("baseline", BaselineMigrations.migrations)
 
@@ -61,10 +61,15 @@ public struct Baseline: Sendable {
   let source: any EventSource
   let contents: Varve_Projections_V1_BaselineCompleted
 
-  /// The offset of the first event that the rows do not contain.
-  public var offset: LogOffset { LogOffset(contents.offset) }
+  /// The first event of each partition that the rows do not contain.
+  public var positions: Positions {
+    Positions(
+      uniqueKeysWithValues: contents.offsets.enumerated().map { (PartitionID(topic, $0.offset), $0.element) })
+  }
 
-  /// The time of the last event that they contain.
+  public func offset(in partition: PartitionID) -> LogOffset { LogOffset(positions[partition] ?? 0) }
+
+  /// The time of the latest event that the rows contain.
   public var time: Timestamp { Timestamp(nanoseconds: contents.timeMs &* 1_000_000) }
 
   // MARK: Finding
@@ -73,32 +78,43 @@ public struct Baseline: Sendable {
   public static func current(of topic: TopicName, in source: any EventSource) async throws(EngineError)
     -> Baseline?
   {
-    let partition = PartitionID(topic, 0)
-    guard let first = try await source.boundedStart(of: topic) else { return nil }
+    guard let start = try await source.boundedStart(of: topic) else { return nil }
     var records = try BaselineRecords(of: topic, in: source)
     guard let found = try await records.lastCompleted(),
       case .completed(let contents) = try await records.read(found)
     else { throw .baseline(topic, reason: "is missing") }
-    let end = try await source.ends(of: [partition])[partition] ?? first
-    guard first.value <= contents.offset, contents.offset <= end.value else {
+    guard contents.offsets.count == start.count else {
       throw .baseline(
-        topic, reason: "ends at offset \(contents.offset), but the log has the offsets \(first) to \(end)")
+        topic, reason: "has \(contents.offsets.count) partitions, but the log has \(start.count)")
+    }
+    let ends = try await source.ends(of: start.keys)
+    for (first, offset) in zip(start.tokens, contents.offsets) {
+      let end = ends[first.partition] ?? first.next
+      guard first.next.value <= offset, offset <= end.value else {
+        throw .baseline(
+          topic,
+          reason: "ends at offset \(offset), but \(first.partition) has the offsets \(first.next) to \(end)")
+      }
     }
     return Baseline(topic: topic, source: source, contents: contents)
   }
 
   /// Throws if a replay is to end before the baseline.
   func require(_ end: ReplayEnd) throws(EngineError) {
-    let isEarlier =
-      switch end {
-      case .newest: false
-      case .offset(let end): end < offset
-      case .positions(let ends): ends[PartitionID(topic, 0)] ?? .zero < offset
-      case .time(let end): end <= contents.timeMs
+    for start in positions.tokens where start.next > .zero {
+      let isEarlier =
+        switch end {
+        case .newest: false
+        case .offset(let end): end < start.next
+        case .positions(let ends): ends[start.partition] ?? .zero < start.next
+        case .time(let end): end <= contents.timeMs
+        }
+      if isEarlier {
+        throw .momentGone(
+          reason:
+            "the history of \(topic) is limited, and begins at offset \(start.next) of \(start.partition), after \(time)"
+        )
       }
-    if isEarlier {
-      throw .momentGone(
-        reason: "the history of \(topic) is limited, and begins at offset \(offset), after \(time)")
     }
   }
 
@@ -165,7 +181,8 @@ public struct Baseline: Sendable {
         try await store.migrate(schemas + [Self.originSchema])
         try await store.write(orThrow: { $0 as any Error }) { tables in
           // Another process may be building the same generation.
-          guard try await EngineTables.lockPosition(PartitionID(topic, 0), tables) == 0 else { return }
+          _ = try await EngineTables.lockPosition(PartitionID(topic, 0), tables)
+          guard try await tables.reader.positions().total == 0 else { return }
           for table in part.tables where migrated.contains(table.name) {
             try await restore(table, as: RestorableTable(migrated: table), in: tables)
           }
@@ -179,12 +196,15 @@ public struct Baseline: Sendable {
             else { throw EngineError.baseline(topic, reason: "has the unknown table \(table.name)") }
             try await restore(table, as: target, in: tables)
           }
-          try tables.writer.write("INSERT INTO varve_baseline (next_offset) VALUES (?1)", offset.value)
+          for (index, offset) in contents.offsets.enumerated() {
+            try tables.writer.write(
+              "INSERT INTO varve_baseline (partition, next_offset) VALUES (?1, ?2)", index, offset)
+          }
         }
       }
     } catch MigrationError.newer {
       // An interrupted rebuild has left empty tables of a later schema. The next generation has none.
-      throw .behind(PartitionID(topic, 0), tables: .zero, log: offset)
+      try Positions().require(start: positions)
     } catch {
       throw error.engineError
     }
@@ -202,12 +222,14 @@ public struct Baseline: Sendable {
     }
   }
 
-  /// The offset of the baseline from which some tables were built; 0 if they were built from events alone.
-  static func origin(of tables: TableReader) async throws(DatabaseError) -> LogOffset {
-    guard try await tables.hasTable("varve_baseline") else { return .zero }
-    return try await tables.first("SELECT next_offset FROM varve_baseline") { row throws(DatabaseError) in
-      LogOffset(try row.take())
-    } ?? .zero
+  /// The positions of the baseline from which some tables were built; none if they were built from events alone.
+  static func origin(of tables: TableReader, in topic: TopicName) async throws(DatabaseError) -> Positions {
+    guard try await tables.hasTable("varve_baseline") else { return [:] }
+    let rows = try await tables.rows("SELECT partition, next_offset FROM varve_baseline") {
+      row throws(DatabaseError) in
+      (PartitionID(topic, try row.take()), try row.take(Int64.self))
+    }
+    return Positions(rows, uniquingKeysWith: min)
   }
 }
 
@@ -250,12 +272,14 @@ struct BaselineRecords {
 }
 
 extension EventSource {
-  /// The first offset of a topic whose earlier events a limit of history has deleted; nil for any other topic.
-  public func boundedStart(of topic: TopicName) async throws(EngineError) -> LogOffset? {
+  /// The first offsets of a topic in which a limit of history has deleted events; nil for any other topic.
+  public func boundedStart(of topic: TopicName) async throws(EngineError) -> Positions? {
+    let partitions = try await partitionList(of: topic)
     do {
-      let first = try await extent(of: PartitionID(topic, 0)).first
-      guard first > .zero, try await contains(topic.baselines) else { return nil }
-      return first
+      var start: Positions = [:]
+      for partition in partitions { start[partition] = try await extent(of: partition).first.value }
+      guard start.total > 0, try await contains(topic.baselines) else { return nil }
+      return start
     } catch {
       throw .log(error)
     }

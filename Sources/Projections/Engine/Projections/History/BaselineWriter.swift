@@ -17,7 +17,7 @@ struct BaselineWriter {
   private static let recordBytes = 512 << 10
 
   let engine: ProjectionEngine
-  let events: Partition
+  let events: Topic
   let records: Partition
   /// Returns new values of the topic's projections, since a value may remember the events that it has applied.
   let projections: @Sendable () throws -> [any Projection]
@@ -28,15 +28,18 @@ struct BaselineWriter {
 
   /// The rows of one projection, which are in the log.
   private struct Part: Sendable {
-    let offset: LogOffset
+    let positions: Positions
     let time: Int64
     var contents = Varve_Projections_V1_BaselineProjection()
     var digests: [(shape: SchemaShape.Table, digest: TableDigest)] = []
   }
 
-  /// Writes the baseline of the events before `offset`, and returns the offset of its first record.
-  func write(at offset: LogOffset) async throws -> LogOffset {
-    var reader = try BaselineRecords(of: events.id.topic, in: source)
+  /// Writes a baseline that has at least the events before `cut`, and returns the offset of its first record.
+  func write(at cut: Positions) async throws -> LogOffset {
+    // After a rescue or an interrupted step the former baseline is ahead of the first events, and no replay can end before it.
+    let former = try await Baseline.current(of: events.name, in: source)
+    let positions = cut.merging(former?.positions ?? [:], uniquingKeysWith: max)
+    var reader = try BaselineRecords(of: events.name, in: source)
     let previous = try await reader.lastCompleted() ?? -1
     // The records of a failed attempt stay until one succeeds, so a lasting difference must not add more of them.
     if previous + 1 < records.extent().end.value {
@@ -48,7 +51,7 @@ struct BaselineWriter {
     let start = records.nextOffset
     var parts: [Part] = []
     for projection in try projections() {
-      parts.append(try await replay(projection, to: offset, after: previous))
+      parts.append(try await replay(projection, to: positions, after: previous))
     }
     try await complete(parts)
     return start
@@ -56,7 +59,7 @@ struct BaselineWriter {
 
   /// The same with the rows of the tables in use, for a log whose last baseline has lost records.
   func writeFromTables() async throws -> LogOffset {
-    var reader = try BaselineRecords(of: events.id.topic, in: source)
+    var reader = try BaselineRecords(of: events.name, in: source)
     // Its last record may be among the lost ones.
     let previous = (try? await reader.lastCompleted()) ?? -1
     try await records.seal()
@@ -71,13 +74,13 @@ struct BaselineWriter {
       }
       parts.append(part)
     }
-    guard let offset = parts.first?.offset, parts.allSatisfy({ $0.offset == offset }) else {
+    guard let positions = parts.first?.positions, parts.allSatisfy({ $0.positions == positions }) else {
       throw HistoryObstacle(
         "its projections are at different offsets; pause the changes until the baseline is replaced")
     }
     for projection in try projections()
     where !parts.contains(where: { $0.contents.name == projection.name.text }) {
-      parts.append(try await replay(projection, to: offset, after: previous))
+      parts.append(try await replay(projection, to: positions, after: previous))
     }
     try await complete(parts)
     return start
@@ -85,7 +88,8 @@ struct BaselineWriter {
 
   // MARK: Writing
 
-  private func replay(_ projection: some Projection, to offset: LogOffset, after previous: Int64) async throws
+  private func replay(_ projection: some Projection, to positions: Positions, after previous: Int64)
+    async throws
     -> Part
   {
     // Tables in use show whether a gap has cost anything that an operator has not given up.
@@ -94,9 +98,10 @@ struct BaselineWriter {
       ? .passAll : try await LossCheck(of: projection, in: models, against: source).gapRule
     return try await models.withScratchTables(of: projection.name, on: loop) { store in
       let reached = try await Replay(projection, from: source).stopping(by: gaps).run(
-        into: store, to: .offset(offset))
-      guard reached[events.id] == offset else {
-        throw HistoryObstacle("the replay of \(projection.name) has not reached offset \(offset)")
+        into: store, to: .positions(positions.mapValues { LogOffset($0) }))
+      for goal in positions.tokens where reached[goal.partition] != goal.next {
+        throw HistoryObstacle(
+          "the replay of \(projection.name) has not reached offset \(goal.next) of \(goal.partition)")
       }
       return try await store.read { tables in
         await Result<Part, any Error> { try await append(tables, of: projection, after: previous) }
@@ -114,10 +119,9 @@ struct BaselineWriter {
       throw HistoryObstacle(
         "a baseline may need \(needed) bytes, but the disk of the log has only \(free) free")
     }
-    let offset = LogOffset(try await EngineTables.position(events.id, tables) ?? 0)
-    try await source.awaitEnds([events.id: offset.value])
-    var part = Part(
-      offset: offset, time: max(0, try await time(before: offset) ?? engine.time.wall.milliseconds))
+    let positions = try await EngineTables.positions(of: events.partitions.map(\.id), tables)
+    try await source.awaitEnds(positions)
+    var part = Part(positions: positions, time: try await time(before: positions))
     (part.contents.name, part.contents.version) = (projection.name.text, UInt32(projection.version))
     part.contents.migrations = UInt32(projection.schema.migrations.count)
     let created = try await projection.restorableTables(reading: tables).map(\.shape)
@@ -142,16 +146,27 @@ struct BaselineWriter {
     return part
   }
 
-  private func time(before offset: LogOffset) async throws -> Int64? {
-    guard offset > events.extent().first else { return nil }
-    var batches = try await events.subscribe(from: .offset(offset.advanced(by: -1)))
-    return try await batches.nextIfAny()?.header.maxTimestamp
+  /// The time of the latest event before some positions.
+  private func time(before positions: Positions) async throws -> Int64 {
+    // The former baseline has the time of the deleted events, unless it is the damaged one that is being replaced.
+    let former = try? await Baseline.current(of: events.name, in: source)
+    var latest: Int64 = 0
+    for partition in events.partitions {
+      guard let offset = positions[partition.id], offset > 0 else { continue }
+      var time = former?.contents.timeMs
+      if offset > partition.extent().first.value {
+        var batches = try await partition.subscribe(from: .offset(LogOffset(offset - 1)))
+        time = try await batches.nextIfAny()?.header.maxTimestamp
+      }
+      latest = max(latest, time ?? engine.time.wall.milliseconds)
+    }
+    return latest
   }
 
   /// The records have the time of the state that they describe.
   private func append(_ message: any Message, at time: Int64) async throws {
     try Task.checkCancellation()
-    try await records.append(EncodedCommand.record(ByteBuffer(events.id.topic.text), message, at: time))
+    try await records.append(EncodedCommand.record(ByteBuffer(events.name.text), message, at: time))
   }
 
   // MARK: Verifying
@@ -159,10 +174,10 @@ struct BaselineWriter {
   /// Reads the rows back from the log. They must be those that were written, and with the later events must give the tables in use.
   private func complete(_ parts: [Part]) async throws {
     var contents = Varve_Projections_V1_BaselineCompleted()
-    (contents.offset, contents.timeMs, contents.projections) = (
-      parts[0].offset.value, parts[0].time, parts.map(\.contents)
+    (contents.offsets, contents.timeMs, contents.projections) = (
+      parts[0].positions.tokens.map(\.next.value), parts[0].time, parts.map(\.contents)
     )
-    let baseline = Baseline(topic: events.id.topic, source: source, contents: contents)
+    let baseline = Baseline(topic: events.name, source: source, contents: contents)
     for projection in try projections() {
       try await models.withScratchTables(of: projection.name, on: loop) { store in
         try await baseline.restore(projection, into: store)

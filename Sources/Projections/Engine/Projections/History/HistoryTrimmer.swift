@@ -12,7 +12,7 @@ public struct HistoryLimit: Hashable, Sendable {
   public var step: Duration { min(age / 4, .seconds(86_400)) }
 }
 
-/// A service that needs events of a domain besides its tables, or keeps copies of them.
+/// A service that needs events of a domain besides its tables, or keeps copies of them. Such a domain has one partition.
 public protocol HistoryDependent: Sendable {
   /// Returns when the service can do without the events before an offset, also after a crash, and throws if it cannot. It is called
   /// before a baseline is written, and again before the events are deleted.
@@ -25,8 +25,8 @@ public protocol HistoryDependent: Sendable {
 /// begins again.
 public struct HistoryTrimmer: Sendable {
   public enum Work: Hashable, Sendable {
-    /// Deletes the events before an offset.
-    case trim(before: LogOffset)
+    /// Deletes the events before an offset of each partition.
+    case trim(before: Positions)
     /// Replaces a baseline that has lost records by the rows of the tables in use.
     case rescue
   }
@@ -34,7 +34,7 @@ public struct HistoryTrimmer: Sendable {
   public let limit: HistoryLimit
   private let engine: ProjectionEngine
   private let log: EventLog
-  private let id: PartitionID
+  private let topic: TopicName
   private let projections: @Sendable () throws -> [any Projection]
 
   /// - Parameter projections: returns new values of all projections of the topic, also of those that are not open.
@@ -42,7 +42,7 @@ public struct HistoryTrimmer: Sendable {
     of topic: TopicName, to limit: HistoryLimit, in log: EventLog, engine: ProjectionEngine,
     projections: @escaping @Sendable () throws -> [any Projection]
   ) {
-    (id, self.limit, self.log, self.engine) = (PartitionID(topic, 0), limit, log, engine)
+    (self.topic, self.limit, self.log, self.engine) = (topic, limit, log, engine)
     self.projections = projections
   }
 
@@ -58,87 +58,110 @@ public struct HistoryTrimmer: Sendable {
     return try await log.topic(topic.baselines, creating: settings).partitions[0]
   }
 
-  private func firstOffset(youngerThan age: Duration) async throws -> LogOffset {
+  private func firstOffset(of id: PartitionID, youngerThan age: Duration) async throws -> LogOffset {
     let time = engine.time.earliest.milliseconds - Int64(age / .milliseconds(1))
-    let (key, now) = (LogMoment.Key(try log.topic(id.topic).id, 0), engine.time.wall.milliseconds)
+    let (key, now) = (LogMoment.Key(try log.topic(topic).id, id.index), engine.time.wall.milliseconds)
     let recorded = try await log.withMoments { $0.end(of: key, surelyBefore: time, now: now) }
     // As in a replay, the times of the events refine the cut, which may be coarse.
     return max(recorded, try await log.events.offset(notBefore: max(0, time), in: id))
   }
 
-  /// Begins a new segment after each step, and returns the work that is due. Throws if events are overdue, but still needed.
-  public func due(dependent: (any HistoryDependent)? = nil) async throws -> Work? {
-    guard try log.topic(id.topic).partitions.count == 1 else {
-      throw HistoryObstacle("the history of a topic with several partitions cannot be limited")
+  /// Begins new segments after each step. All partitions do so together, or each would need a baseline at a time of its own.
+  private func sealSegments(of partitions: [Partition]) async throws {
+    for events in partitions
+    where try await firstOffset(of: events.id, youngerThan: limit.step)
+      > events.segmentStart(of: events.nextOffset)
+    {
+      for partition in partitions
+      where partition.segmentStart(of: partition.nextOffset) < partition.nextOffset {
+        try await partition.seal()
+      }
+      return
     }
-    let events = try log.partition(id)
-    try await Self.prepare(id.topic, in: log)
-    try await limitChangeTopics()
-    if try await firstOffset(youngerThan: limit.step) > events.segmentStart(of: events.nextOffset) {
-      try await events.seal()
-    }
-    let first = events.extent().first
-    let baseline: Baseline?
-    do { baseline = try await intactBaseline() } catch EngineError.baseline {
-      try await release(before: first, dependent)
-      return .rescue
-    }
-    guard try await firstOffset(youngerThan: limit.age + limit.step) > first else { return nil }
-    let expired = events.segmentStart(of: try await firstOffset(youngerThan: limit.age))
-    // After a rescue the baseline is newer than the first event, and nothing can be replayed to an earlier offset.
-    let earliest = max(first.advanced(by: 1), baseline?.offset ?? .zero)
-    guard expired >= earliest else { return nil }
-    let allowed = min(expired, try readers().map { events.segmentStart(of: $0.position) }.min() ?? expired)
-    let offset = allowed >= earliest ? allowed : expired
-    try await release(before: offset, dependent)
-    return .trim(before: offset)
   }
 
-  private func intactBaseline() async throws -> Baseline? {
-    guard let baseline = try await Baseline.current(of: id.topic, in: log.events) else { return nil }
-    let start = baseline.contents.projections.flatMap(\.tables).map(\.firstRecord).min() ?? 0
-    let gaps = try await log.events.history(of: PartitionID(id.topic.baselines, 0))?.gaps ?? []
-    if gaps.contains(where: { $0.upperBound.value > start }) {
-      throw EngineError.baseline(id.topic, reason: "has a gap")
+  /// Seals segments, and returns the work that is due. Throws if events are overdue, but still needed.
+  public func due(dependent: (any HistoryDependent)? = nil) async throws -> Work? {
+    let partitions = try log.topic(topic).partitions
+    try await Self.prepare(topic, in: log)
+    try await limitChangeTopics()
+    try await sealSegments(of: partitions)
+    let start = Positions(uniqueKeysWithValues: partitions.map { ($0.id, $0.extent().first.value) })
+    do { try await requireIntactBaseline() } catch EngineError.baseline {
+      try await release(before: start, dependent)
+      return .rescue
     }
-    return baseline
+    var overdue: [PartitionID] = []
+    for (id, first) in start
+    where try await firstOffset(of: id, youngerThan: limit.age + limit.step).value > first {
+      overdue.append(id)
+    }
+    if overdue.isEmpty { return nil }
+    var (expired, allowed) = (start, start)
+    for events in partitions {
+      let (id, young) = (events.id, try await firstOffset(of: events.id, youngerThan: limit.age))
+      let needed = try readers(of: id).map(\.position).reduce(young, min)
+      expired[id] = max(start[id, default: 0], events.segmentStart(of: young).value)
+      allowed[id] = max(start[id, default: 0], events.segmentStart(of: needed).value)
+    }
+    // If readers need all overdue events, the release of the expired events names one of those readers.
+    for cut in [allowed, expired] where overdue.contains(where: { cut[$0] != start[$0] }) {
+      try await release(before: cut, dependent)
+      return .trim(before: cut)
+    }
+    return nil
+  }
+
+  private func requireIntactBaseline() async throws {
+    guard let baseline = try await Baseline.current(of: topic, in: log.events) else { return }
+    let start = baseline.contents.projections.flatMap(\.tables).map(\.firstRecord).min() ?? 0
+    let gaps = try await log.events.history(of: PartitionID(topic.baselines, 0))?.gaps ?? []
+    if gaps.contains(where: { $0.upperBound.value > start }) {
+      throw EngineError.baseline(topic, reason: "has a gap")
+    }
   }
 
   /// Writes a baseline, and deletes the events and the baselines before it.
   ///
   /// - Parameter loop: it is blocked for long times.
   public func run(_ work: Work, dependent: (any HistoryDependent)? = nil, on loop: EventLoop) async throws {
-    let records = try await Self.prepare(id.topic, in: log)
+    let records = try await Self.prepare(topic, in: log)
     let writer = BaselineWriter(
-      engine: engine, events: try log.partition(id), records: records, projections: projections, loop: loop)
-    guard case .trim(let offset) = work else {
+      engine: engine, events: try log.topic(topic), records: records, projections: projections, loop: loop)
+    guard case .trim(let cut) = work else {
       let start = try await writer.writeFromTables()
       try await dependent?.release(before: .zero)
       try await log.deleteRecords(in: records.id, before: start)
       return engine.logger.warning(
-        "damaged baseline replaced by the tables in use", ["topic": .string(id.topic.text)])
+        "damaged baseline replaced by the tables in use", ["topic": .string(topic.text)])
     }
-    let start = try await writer.write(at: offset)
-    try await release(before: offset, dependent)
+    let start = try await writer.write(at: cut)
+    try await release(before: cut, dependent)
     // The events go last: while they are there, the run after a crash finds that there is work left.
     try await log.deleteRecords(in: records.id, before: start)
-    try await log.deleteRecords(in: id, before: offset)
+    for first in cut.tokens where try log.partition(first.partition).extent().first < first.next {
+      try await log.deleteRecords(in: first.partition, before: first.next)
+    }
     engine.logger.info(
-      "history trimmed", ["topic": .string(id.topic.text), "first": .int(Int(offset.value))])
+      "history trimmed", ["topic": .string(topic.text), "first": .int(Int(cut.total))])
   }
 
-  private func release(before offset: LogOffset, _ dependent: (any HistoryDependent)?) async throws {
+  private func release(before cut: Positions, _ dependent: (any HistoryDependent)?) async throws {
     guard try projections().contains(where: { engine.isOpen($0.name) }) else {
       throw HistoryObstacle("its tables are not open on this node, so a baseline could not be verified")
     }
-    if let reader = try readers().first(where: { $0.position < offset }) {
-      throw HistoryObstacle("\(reader.name) still needs the events from offset \(reader.position) on")
+    precondition(dependent == nil || cut.count == 1, "a domain with a dependent has one partition")
+    for first in cut.tokens {
+      if let reader = try readers(of: first.partition).first(where: { $0.position < first.next }) {
+        throw HistoryObstacle(
+          "\(reader.name) still needs the events of \(first.partition) from offset \(reader.position) on")
+      }
+      try await dependent?.release(before: first.next)
     }
-    try await dependent?.release(before: offset)
   }
 
   /// The consumers and the open tables. The snapshots of those tables do not count, since the baseline replaces them.
-  private func readers() throws -> [(name: String, position: LogOffset)] {
+  private func readers(of id: PartitionID) throws -> [(name: String, position: LogOffset)] {
     let names = try projections().map(\.name)
     let consumers = log.consumers.filter { consumer in
       consumer.partition == id && !names.contains { Snapshot.isConsumer(consumer.name, of: $0) }
@@ -151,7 +174,7 @@ public struct HistoryTrimmer: Sendable {
 
   /// Without a deadline, compaction would leave the former rows in a quiet change topic.
   private func limitChangeTopics() async throws {
-    for topic in log.topics where topic.settings.changeSources?.contains(id.topic.text) == true {
+    for topic in log.topics where topic.settings.changeSources?.contains(self.topic.text) == true {
       let lag = max(limit.age, topic.settings.compactionLag)
       if let current = topic.settings.compactionLagMaximum, current <= lag { continue }
       try await log.alterTopic(topic.name) { $0.compactionLagMaximum = lag }

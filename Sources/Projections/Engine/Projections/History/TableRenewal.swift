@@ -1,5 +1,5 @@
 import Database
-public import Log
+import Log
 import Observability
 public import Runtime
 
@@ -16,46 +16,48 @@ extension ProjectionEngine {
   /// `adoptCurrentTables` has to run between the calls.
   ///
   /// - Parameter projection: a new value, not the one that is open.
-  public func renewTables(of projection: some Projection, from start: LogOffset, on loop: EventLoop)
+  public func renewTables(of projection: some Projection, from start: Positions, on loop: EventLoop)
     async throws -> Bool
   {
-    let name = projection.name
+    let (name, topic) = (projection.name, projection.topic)
     // Tables of another version were built for the release that is about to run.
     guard let current = try await readModels.current(of: name), current.version == projection.version else {
       return true
     }
     guard generationInUse(of: name) ?? current == current else { return false }
-    if try await origin(of: current, on: loop) < start {
+    if try await !origin(of: current, in: topic, on: loop).reaches(start) {
       // An interrupted rebuild from an earlier start would be resumed.
       for generation in try await readModels.generations(of: name)
       where generation.number > current.number && generation.version == current.version {
-        let origin = try await origin(of: generation, on: loop)
-        if .zero < origin && origin < start { try await readModels.drop(generation) }
+        let origin = try await origin(of: generation, in: topic, on: loop)
+        if !origin.isEmpty && !origin.reaches(start) { try await readModels.drop(generation) }
       }
       _ = try await readModels.rebuild(projection, from: log.events, on: loop)
       return false
     }
     var outdated: [Generation] = []
     for generation in try await readModels.generations(of: name) where generation.number < current.number {
-      if try await origin(of: generation, on: loop) < start { outdated.append(generation) }
+      if try await !origin(of: generation, in: topic, on: loop).reaches(start) { outdated.append(generation) }
     }
     if outdated.isEmpty { return true }
     // After a repair of the log, a snapshot may have the only copy of later events' effects.
-    if try await gapEnds(in: [PartitionID(projection.topic, 0)]).isEmpty {
+    if try await gapEnds(in: Array(start.keys)).isEmpty {
       try readModels.snapshotStore?.removeCopies(of: name)
       try await removeConsumers(of: name, except: [])
     }
     for generation in outdated { try await readModels.drop(generation) }
-    logger.info("tables renewed", ["projection": .string(name.text), "first": .int(Int(start.value))])
+    logger.info("tables renewed", ["projection": .string(name.text), "first": .int(Int(start.total))])
     return true
   }
 
   /// Damaged tables count as the oldest.
-  private func origin(of generation: Generation, on loop: EventLoop) async throws -> LogOffset {
+  private func origin(of generation: Generation, in topic: TopicName, on loop: EventLoop) async throws
+    -> Positions
+  {
     do {
-      return try await readModels.read(generation, on: loop) { try await Baseline.origin(of: $0) }
+      return try await readModels.read(generation, on: loop) { try await Baseline.origin(of: $0, in: topic) }
     } catch let error where error.showsDamage {
-      return .zero
+      return [:]
     }
   }
 }

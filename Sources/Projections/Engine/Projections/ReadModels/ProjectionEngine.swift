@@ -126,7 +126,7 @@ public final class ProjectionEngine: Sendable {
     let partition = try log.appenders(of: domain.topic, isShared: false)[0]
     var reader = EventBatchReader<Decider.Event>(partition.id, of: log.events, gaps: .passAll)
     let baseline = try await Baseline.current(of: domain.topic, in: log.events)
-    var past = EventBatch<Decider.Event>(from: baseline?.offset.value ?? 0)
+    var past = EventBatch<Decider.Event>(from: baseline?.positions[partition.id] ?? 0)
     while true {
       try await reader.read(into: &past, maximum: .max, waiting: false)
       guard let undecodable = past.failure.take() else { break }
@@ -242,8 +242,8 @@ public final class ProjectionEngine: Sendable {
   ) async throws(EngineError) -> ActiveReadModel {
     let current = try await readModels.current(of: projection.name)
     if isObserved && current?.version != projection.version { throw .log(.notLeader) }
-    let (partition, start) = (check.partitions[0], try await source.boundedStart(of: projection.topic))
-    if current == nil, let start { throw .behind(partition, tables: .zero, log: start) }
+    let start = try await source.boundedStart(of: projection.topic) ?? [:]
+    if current == nil { try Positions().require(start: start) }
     let generation: Generation
     if let current {
       guard current.version == projection.version else {
@@ -261,9 +261,7 @@ public final class ProjectionEngine: Sendable {
       let storage = ActiveReadModel.Storage(generation: generation, store: store, isObserved: isObserved)
       let positions = try await prepare(storage, for: projection, check.partitions)
       if current == nil { try await readModels.makeCurrent(generation) }
-      if let start, let position = positions[partition], position < start.value {
-        throw EngineError.behind(partition, tables: LogOffset(position), log: start)
-      }
+      try positions.require(start: start)
       // Tables ahead of the log must be detected before new events take the same offsets.
       if check.hasAppliedRanges {
         // The log has all that it is known to have synced, so a power failure explains the difference.

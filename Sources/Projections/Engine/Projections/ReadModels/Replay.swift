@@ -135,7 +135,7 @@ public struct Replay<Replayed: Projection>: Sendable {
       var ends: [PartitionID: LogOffset] = [:]
       for partition in try await source.partitionList(of: projection.topic) {
         let recorded = try await source.end(of: partition, in: cut)
-        if let baseline, recorded < baseline.offset { try baseline.require(end) }
+        if let baseline, recorded < baseline.offset(in: partition) { try baseline.require(end) }
         ends[partition] = max(recorded, try await source.offset(notBefore: wanted, in: partition))
       }
       return ReplayEnd.positions(ends)
@@ -169,20 +169,20 @@ extension Store {
     async throws(EngineError)
   {
     if let start = try await source.boundedStart(of: projection.topic) {
-      let partition = PartitionID(projection.topic, 0)
-      let position: Int64
+      let positions: Positions
       do {
-        position = try await read { tables throws(DatabaseError) in
-          try await tables.hasTable("varve_positions") ? EngineTables.position(partition, tables) ?? 0 : 0
+        positions = try await read { tables throws(DatabaseError) in
+          try await tables.hasTable("varve_positions")
+            ? EngineTables.positions(of: Array(start.keys), tables) : [:]
         }
       } catch {
         throw .database(error)
       }
-      if position == 0, let baseline = try await Baseline.current(of: projection.topic, in: source) {
+      if positions.total == 0, let baseline = try await Baseline.current(of: projection.topic, in: source) {
         try baseline.require(end)
         try await baseline.restore(projection, into: self)
-      } else if position < start.value {
-        throw .behind(partition, tables: LogOffset(position), log: start)
+      } else {
+        try positions.require(start: start)
       }
     }
     try await ProjectionEngine.migrate(self, for: projection, isBuilding: true)
@@ -288,8 +288,11 @@ extension ReadModels {
       try await replay.run(
         into: replayed, to: .positions(positions.mapValues { LogOffset($0) }), progress: progress)
       // A command that changes nothing leaves a row with the position 0, which means the same as no row.
-      for (partition, position) in positions where position == 0 {
-        _ = try await replayed.change { try await EngineTables.lockPosition(partition, $0) }
+      try await replayed.change { tables in
+        try tables.writer.write("DELETE FROM varve_positions WHERE next_offset = 0")
+        for (partition, position) in positions where position == 0 {
+          _ = try await EngineTables.lockPosition(partition, tables)
+        }
       }
     }
     func verify(with replayed: Store) async throws -> Verification {
