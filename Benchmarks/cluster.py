@@ -21,6 +21,7 @@ import grpc
 
 import cluster_files
 import cluster_followers
+import cluster_growth
 import cluster_kafka
 from System.cluster.history import TOPIC, LogClient
 from System.harness import Node, Process, free_port, run, wait
@@ -150,14 +151,21 @@ def main():
     parser.add_argument("--faults", type=int, default=20, help="the number of each kind")
     parser.add_argument("--turns", type=int, default=3)
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="a folder on the disk to measure")
-    parser.add_argument("--only", choices=["log", "kafka", "followers", "files", "memory"], help="the files need root and FUSE")
+    parts = ["log", "kafka", "growth", "start", "followers", "files", "memory"]
+    parser.add_argument("--only", choices=parts, help="the files need root and FUSE")
     parser.add_argument("--chunks", type=int, default=1_000_000, help="for the memory; each takes a block and an inode")
+    parser.add_argument("--rate", type=int, default=600, help="for the growth: requests a second")
+    parser.add_argument("--megabytes", type=int, default=2000, help="for the start: the size of the larger log")
     options = parser.parse_args()
     if options.only in (None, "log"):
         measure_log(options)
     if options.only in (None, "kafka"):
         with tempfile.TemporaryDirectory(dir=options.dir) as folder:
             cluster_kafka.measure(folder, options, seconds_without_writes, [kill, pause, transfer])
+    for part, measure in (("growth", cluster_growth.measure), ("start", cluster_growth.measure_start)):
+        if options.only in (None, part):
+            with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+                measure(folder, options)
     if options.only in (None, "followers"):
         with tempfile.TemporaryDirectory(dir=options.dir) as folder:
             cluster_followers.measure(folder, options.turns)

@@ -6,7 +6,6 @@
 import asyncio
 import contextlib
 import os
-import shutil
 import statistics
 import time
 
@@ -38,21 +37,6 @@ async def push(ports, issuer):
 
     end = time.monotonic() + SECONDS
     return sum(await asyncio.gather(*map(client, range(CLIENTS))))
-
-
-def measure_joining(cluster, sizes=(10, 2000)):
-    """The time until a node that has lost its log is ready, by the size of the log in MB."""
-    leader, [node], written = cluster.leader(), cluster.followers(), 0
-    for size in sizes:
-        node.stop()
-        for _ in range(written, size, 10):
-            leader.run("log", "append", TOPIC, input=f"{os.urandom(250_000).hex()}\n" * 20)
-        shutil.rmtree(node.data / "log")
-        written, began = size, time.monotonic()
-        node.launch().wait_until("the node to be ready", node.is_ready)
-        print(
-            f"on Kafka with {size} MB, a node without a log is ready after {time.monotonic() - began:.1f} s (goal: 3)", flush=True
-        )
 
 
 def measure(folder, options, seconds_without_writes, faults):
@@ -122,4 +106,3 @@ def measure(folder, options, seconds_without_writes, faults):
         one = shared("alone", 1, 1)
         compare("PostgreSQL", one, shared("relayed", 3, 1))
         compare("PostgreSQL and a partition for each node", one, shared("spread", 3, 3))
-        measure_joining(shared("joining", 2, 1))
