@@ -7,7 +7,7 @@ CREATE TABLE cluster (
   PRIMARY KEY (single)
 ) STRICT, WITHOUT ROWID;
 
--- Every node that ever joined: one that was removed stays, so that its id does not come back.
+-- The members, the removed nodes that have had disks, and the latest of the other removed nodes.
 -- standing: 0 active, 1 draining, 2 removed. liveness: 0 online, 1 suspect, 2 offline.
 CREATE TABLE nodes (
   node_id BLOB NOT NULL,

@@ -137,6 +137,7 @@ public final class CallRouter: Sendable {
       if let calls = state.outgoing[node], !calls.hasEnded { return calls }
       guard let host = state.host else { throw CallError(.declined, "this node is starting or stopping") }
       let calls = OutgoingCalls()
+      state.outgoing = state.outgoing.filter { !$0.value.hasEnded }
       state.outgoing[node] = calls
       loops.next().spawn {
         do {

@@ -162,7 +162,10 @@ public final class PeerMethod<Request: Codable & Sendable, Response: Codable & S
     while now < deadline, router.status?.leadership.inSync.contains(where: { $0.node == follower }) == true {
       try await router.time.sleep(for: .milliseconds(100))
     }
-    state.withLock { $0.avoidedUntil[follower] = now.advanced(by: Self.avoidance) }
+    state.withLock { state in
+      state.avoidedUntil = state.avoidedUntil.filter { now < $0.value }
+      state.avoidedUntil[follower] = now.advanced(by: Self.avoidance)
+    }
   }
 
   // MARK: Calling other nodes

@@ -74,6 +74,7 @@ package final class ChunkNetwork: Sendable {
         "\(known.roster.name(of: stream.peer)) is not the leader of epoch \(request.epoch)")
     }
     let budget = budgets.withLock { budgets in
+      if budgets[stream.peer] == nil { budgets = budgets.filter { known.roster[$0.key] != nil } }
       let budget = budgets[stream.peer] ?? AsyncSemaphore(permits: ChunkProtocol.bytesInFlightMaximum)
       budgets[stream.peer] = budget
       return budget

@@ -30,6 +30,10 @@ package final class Holders: Sendable {
   }
 
   package func sendHeartbeats() async {
+    clients.withLock { clients in
+      let roster = status.leadership.roster
+      clients = clients.filter { roster[$0.key] != nil }
+    }
     await withDiscardingTaskGroup { group in
       for node in status.leadership.roster.dataNodes {
         group.addTask { await self.client(of: node.id).sendHeartbeat() }

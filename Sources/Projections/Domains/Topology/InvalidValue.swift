@@ -97,6 +97,8 @@ enum TextRule {
 public enum TopologyLimits {
   /// Members at a time.
   public static let nodesMaximum = 1024
+  /// Removed nodes that never had a disk. The tables forget the older ones.
+  public static let removedNodesMaximum = 32
   /// Disks per node at a time.
   public static let disksPerNodeMaximum = 64
   /// Paths with their own policy.

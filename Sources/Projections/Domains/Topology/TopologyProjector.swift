@@ -98,6 +98,15 @@ private struct TopologyProjector {
     try tables.write(
       "UPDATE disks SET state = ?2, updated_ms = ?3 WHERE node_id = ?1 AND state < ?2", node,
       DiskState.retired, position.time)
+    // Gateways come and go without end. A node that has had disks stays, since their markers name the node.
+    try tables.write(
+      """
+      WITH gone AS (
+        SELECT node_id, standing_since_ms, joined_offset FROM nodes
+        WHERE standing = ?1 AND node_id NOT IN (SELECT node_id FROM disks))
+      DELETE FROM nodes WHERE node_id IN (SELECT node_id FROM gone) AND node_id NOT IN (
+        SELECT node_id FROM gone ORDER BY standing_since_ms DESC, joined_offset DESC LIMIT ?2)
+      """, NodeAdministrativeState.removed, TopologyLimits.removedNodesMaximum)
   }
 
   // MARK: Disks

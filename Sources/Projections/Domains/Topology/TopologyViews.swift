@@ -6,7 +6,8 @@ extension TopologyDomain: PublishedProjection {
 
   private static let views = [
     Relation(
-      view: "cluster_nodes", key: ["node_id"], from: "nodes", summary: "Every node that has ever joined.",
+      view: "cluster_nodes", key: ["node_id"], from: "nodes",
+      summary: "The members, the removed nodes that have had disks, and the last 32 other removed nodes.",
       [
         .uuid("node_id", "The ID of the node."),
         .text("name", "Its name, which is free again after its removal."),

@@ -36,6 +36,23 @@ import Testing
   }
 
   @Test(arguments: StoreKind.tested)
+  func forgetsTheOldestRemovedNodesWithoutDisks(_ kind: StoreKind) async throws {
+    try await TopologyFixture(kind, time: ManualTime()).withCluster { cluster, _ in
+      try await history(cluster)
+      let gateways = 4..<UInt64(6 + TopologyLimits.removedNodesMaximum)
+      for node in gateways {
+        try await cluster.submit(.joinNode(node))
+        try await cluster.submit(.remove(.test(node), reason: "gone", isForced: true))
+      }
+      let nodes = try await cluster.view { view throws(DatabaseError) in
+        try await view.nodes(includingRemoved: true)
+      }
+      let kept: [UInt64] = [1, 2, 3] + gateways.dropFirst(2)
+      #expect(Set(nodes.map(\.id)) == Set(kept.map(NodeID.test)))
+    }
+  }
+
+  @Test(arguments: StoreKind.tested)
   func listsNodesDisksAndSummary(_ kind: StoreKind) async throws {
     let time = ManualTime()
     let now = time.wall.milliseconds
