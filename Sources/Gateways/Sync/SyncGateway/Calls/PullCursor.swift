@@ -45,10 +45,17 @@ struct PullCursor: Sendable {
   }
 
   /// Starts to read. There are no pages for an unknown space. The receiver ends the channel.
-  func begin() -> AsyncChannel<Page> {
+  ///
+  /// - Parameter known: the state of the space, if the same request has just read it. Most pulls find nothing new, and then
+  ///   need no further query.
+  func begin(knowing known: StoredSpace? = nil) -> AsyncChannel<Page> {
     let pages = AsyncChannel<Page>()
     let read = RequestBarrier.carry {
-      do throws(QueryError) { try await send(to: pages) } catch { _ = await pages.send(.failed(error)) }
+      if let known, repetition == MissedChanges.Repetition(since: known.cursor) {
+        _ = await pages.send(.began(known))
+      } else {
+        do throws(QueryError) { try await send(to: pages) } catch { _ = await pages.send(.failed(error)) }
+      }
       pages.end()
     }
     loop.spawn { await read() }

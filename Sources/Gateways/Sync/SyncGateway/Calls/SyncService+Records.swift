@@ -117,10 +117,13 @@ extension SyncService {
       let space: SpaceID
       do throws(RPCError) { space = try SpaceID(parameter: entry.id) } catch { continue }
       let credentials = credentials(connection, entry.ucan)
+      var known: StoredSpace?
       do throws(AuthorizationError) {
         let state = try await authorizer.open(space, toRead: credentials)
         if state.needsRenewal(afterLossAt: spaces.lastLoss()) {
           await renewCursors(of: space, after: state.cursor, by: SyncCaller())
+        } else if entry.since == state.cursor {
+          known = state
         }
         if entry.since > state.cursor { await renewCursors(of: space, after: entry.since, credentials) }
       } catch {
@@ -133,7 +136,7 @@ extension SyncService {
         continue
       }
       granted.insert(space)
-      try await pull(space, as: entry.id, since: entry.since, connection, &chunks) { state in
+      try await pull(space, as: entry.id, since: entry.since, knowing: known, connection, &chunks) { state in
         authorizer.isAdministrator(of: state, credentials)
       }
     }
@@ -179,13 +182,14 @@ extension SyncService {
   ///   - completesRewrap: returns whether the caller is told that keys are being rewrapped. Administrators then complete it.
   ///     Others would wait for that with the new key, which they can derive at once.
   func pull(
-    _ space: SpaceID, as name: String, since: SpaceCursor, _ connection: SyncConnection,
+    _ space: SpaceID, as name: String, since: SpaceCursor, knowing known: StoredSpace? = nil,
+    _ connection: SyncConnection,
     _ chunks: inout ChunkWriter, completesRewrap: (StoredSpace) -> Bool = { _ in true }
   ) async throws(RPCError) {
     let cursor = PullCursor(
       space, since: since, repeating: connection.workarounds.repetition(of: space, since: since), in: spaces,
       on: connection.loop, frames: chunks.recordFrames(in: name))
-    let pages = cursor.begin()
+    let pages = cursor.begin(knowing: known)
     defer {
       pages.end()
       connection.workarounds.pullEnded(space, records: Int(chunks.count))

@@ -101,7 +101,8 @@ public struct ChangeNotifier: Sendable {
   }
 
   private func notify(_ event: Varve_Sync_V1_RecordsPushed) {
-    guard let space = SpaceID(bytes: event.spaceID) else { return }
+    // Every node of a cluster sees every push, and most have no subscriber of its space.
+    guard let space = SpaceID(bytes: event.spaceID), hub.hasSubscribers(of: space) else { return }
     var notification = RecordsNotification()
     (notification.space, notification.cursor) = ("\(space)", SpaceCursor(event.cursor))
     notification.previous = SpaceCursor(event.cursor - 1)

@@ -90,7 +90,8 @@ public struct EventFeed<Event: DomainEvent>: Sendable {
     while notifier.next < position {
       if Task.isCancelled { throw .log(.cancelled) }
       if notifier.isClosed { throw .closed }
-      _ = await notifier.wait(for: position, timeout: .seconds(60))
+      // A notifier may refuse at once, and the tables may need this thread.
+      if await !notifier.wait(for: position) { await Task.yield() }
     }
   }
 }

@@ -194,10 +194,7 @@ package final class PositionNotifier: Sendable {
   /// if the task is cancelled, or if there are too many waiters.
   package func wait(for next: Int64, timeout: Duration) async -> Bool {
     if self.next >= next { return true }
-    let serial = state.withLock { state in
-      state.serial += 1
-      return state.serial
-    }
+    let serial = newSerial()
     return await withTaskGroup(of: Bool?.self) { group in
       group.addTask { [self] in await awaitPosition(serial, until: next) }
       group.addTask { [self] in
@@ -216,6 +213,16 @@ package final class PositionNotifier: Sendable {
         group.cancelAll()
       }
       return isReached
+    }
+  }
+
+  /// Like `wait(for:timeout:)`, without the cost of a timer and its tasks.
+  func wait(for next: Int64) async -> Bool { await awaitPosition(newSerial(), until: next) }
+
+  private func newSerial() -> UInt64 {
+    state.withLock { state in
+      state.serial += 1
+      return state.serial
     }
   }
 
