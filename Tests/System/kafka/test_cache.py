@@ -13,6 +13,7 @@ from confluent_kafka.admin import OffsetSpec
 from ..cluster.test_services import succeed, values
 from ..faults.sweep_grpc import Log
 from ..harness import Node, free_port, run, wait
+from ..harness.web import get_from_socket
 from .broker import Broker
 from .test_engine import BAD_DATA, command, delete_in_kafka, in_kafka, node_of, start
 
@@ -70,6 +71,11 @@ def test_a_node_joins_leads_and_reads_without_the_older_records(folder, kafka):
     assert local_start(start(second), "orders") == 300
     wait_for_rows(second, "early", 300)
     second.wait_for_lines("read model restored from snapshot")
+    [usage] = json.loads(get_from_socket(first.data / "admin.sock", "/api/v1/log/usage?topic=orders"))["items"]
+    assert usage["records"] == 300 and usage["remote_records"] > 200
+    expiry = json.loads(get_from_socket(first.data / "admin.sock", "/api/v1/topics/jobs/retention?retention_age=1h"))
+    assert expiry["records"] == 0 and expiry["remote_records"] > 200
+    assert "older records of orders-0" in second.run("log", "stat", "orders").stderr
 
     # Without this file the older records look deleted, and a leader deletes such records in Kafka.
     for node in (second, first):

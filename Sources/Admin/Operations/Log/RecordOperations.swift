@@ -432,10 +432,20 @@ package enum RecordOperations {
     _ topic: String?, _ index: Int?, _ label: String, _ call: NodeCall,
     _ body: @escaping @Sendable (PartitionInspector, @escaping (WorkProgress) -> Void) throws -> Report
   ) async throws -> [Report] {
+    let partitions = try await call.node.inspectors(of: topic, partition: index)
+    let partial = try await call.node.blocking { [node = call.node] () -> [PartitionID] in
+      guard node.separateLog == nil, node.configuration.isInCluster else { return [] }
+      // The inspection reports a partition that cannot be read.
+      return (try? LogDirectory.partialPartitions(at: node.segmentFiles().path, files: LocalFileSystem()))
+        ?? []
+    }
+    for id in partial where partitions.contains(where: { $0.id == id }) {
+      call.warn("only the Kafka cluster has the older records of \(id), so they are left out")
+    }
     // A thread of its own, since the reads of clients would otherwise wait behind whole partitions.
-    try await TemporaryEventLoop.with { loop in
+    return try await TemporaryEventLoop.with { loop in
       var reports: [Report] = []
-      for partition in try await call.node.inspectors(of: topic, partition: index) {
+      for partition in partitions {
         try Task.checkCancellation()
         let report = try await loop.pool.perform {
           var step: JobStep?

@@ -23,7 +23,10 @@ package enum UsageOperations {
     package let partitions: Int
     /// Counts offsets, of which compaction and transactions leave some without a record.
     package let records: Int
+    /// On this node's disk.
     package let bytes: Int
+    /// The oldest of the records, which only the Kafka cluster has, and which `bytes` leaves out.
+    package let remoteRecords: Int
     /// Over the last minute, by the timestamps of the records.
     package let recordsPerSecond: Double
     package let newestTimestamp: Int64?
@@ -40,6 +43,7 @@ package enum UsageOperations {
       let usage = topic.map(PartitionUsage.init)
       (self.topic, isSystem) = (topic[0].id.topic.text, reserved.isSystem(topic[0].id.topic))
       (partitions, records, bytes) = (topic.count, topic.records, topic.bytes)
+      remoteRecords = usage.reduce(0) { $0.addingOffsets($1.remoteRecords) }
       recordsPerSecond = usage.reduce(0) { $0 + $1.recordsPerSecond }
       newestTimestamp = usage.compactMap(\.newestTimestamp).max()
       problems = usage.count { $0.problem != nil }
@@ -51,6 +55,8 @@ package enum UsageOperations {
     package let partition: Int
     package let firstOffset, endOffset: Int64
     package let segments, bytes: Int
+    /// The records before the segments, which only the Kafka cluster has.
+    package let remoteRecords: Int
     /// The records that have been accepted, but are not durable yet.
     package let queued: Int64
     package let leaderEpoch: Int32?
@@ -64,6 +70,7 @@ package enum UsageOperations {
       let extent = stored.extent()
       (partition, firstOffset, endOffset) = (stored.id.index, extent.first.value, extent.end.value)
       (segments, bytes, leaderEpoch) = (stored.segmentCount, stored.storedBytes, stored.leaderEpoch)
+      remoteRecords = stored.remoteOffsets.count
       queued = max(0, stored.nextOffset.value - endOffset)
       do {
         if extent.count > 0 { newestTimestamp = try stored.newestTimestamp() }
@@ -166,6 +173,8 @@ package enum UsageOperations {
     package var bytes = 0
     /// Further bytes that have expired, but that consumers have not processed.
     package var bytesHeldBack = 0
+    /// Further records that may have expired. Only the Kafka cluster has them, so they were not examined.
+    package var remoteRecords = 0
   }
 
   package static let expiry = NodeOperation(
@@ -196,6 +205,11 @@ package enum UsageOperations {
             expiry.bytes += segment.bytes
             first = segment.end
           }
+        }
+        if settings.cleanup.deletes && (settings.retentionAge != nil || settings.retentionBytes != nil) {
+          let unexamined = max(0, partition.remoteOffsets.upperBound - first)
+          expiry.remoteRecords = expiry.remoteRecords.addingOffsets(
+            min(Int(unexamined), partition.remoteOffsets.count))
         }
       }
       return expiry

@@ -94,7 +94,8 @@ enum OverviewPage {
         link: Link("charts"), trend: trend("appends")),
       .tile(
         "Topics", "\(number: node.topics)",
-        note: "\(number: activity.records) records in \(bytes: activity.logBytes)", link: Link("topics"),
+        note: "\(number: activity.records) records, \(bytes: activity.logBytes) on disk",
+        link: Link("topics"),
         trend: trend("bytes_in")),
       .tile(
         "Projections", "\(number: activity.projections)",

@@ -97,7 +97,8 @@ enum TopicActions {
   static let delete = Action("delete-topic", "Delete the topic", TopicOperations.delete) { request, form in
     let topic = try await TopicsPage.usage(request)
     form.title = "Delete \(topic.topic)"
-    form.text = "<p>This deletes \(amount(topic.records, topic.bytes)). It cannot be undone.</p>"
+    form.text =
+      "<p>This deletes \(amount(topic.records, topic.bytes, topic.remoteRecords)). It cannot be undone.</p>"
     form.text += await request.part {
       var first = UsageOperations.Request(topic: topic.topic)
       first.limit = 10
@@ -136,13 +137,18 @@ enum TopicActions {
     let held = Markup.when(
       expiry.bytesHeldBack > 0,
       " Another \(bytes: expiry.bytesHeldBack) remain until consumers have processed them.")
+    let outside = expiry.records == 0 ? 0 : try await TopicsPage.usage(request).remoteRecords
+    let remote = Markup.when(
+      expiry.remoteRecords > 0,
+      " It may also delete <strong>up to \(number: expiry.remoteRecords) older records</strong> that only Kafka has."
+    )
     return """
-      <p>Retention will delete \(amount(expiry.records, expiry.bytes)) now.\(held)</p>\
+      <p>Retention will delete \(amount(expiry.records, expiry.bytes, outside)) now.\(remote)\(held)</p>\
       <p>It deletes whole segments, so expired records in the newest segment of a partition follow later.</p>
       """
   }
 
-  private static func amount(_ records: Int, _ bytes: Int) -> Markup {
-    "<strong>\(number: records) \(records == 1 ? "record" : "records")</strong> (\(bytes: bytes))"
+  private static func amount(_ records: Int, _ bytes: Int, _ remoteRecords: Int) -> Markup {
+    "<strong>\(number: records) \(records == 1 ? "record" : "records")</strong> (\(Markup.size(bytes, without: remoteRecords)))"
   }
 }

@@ -36,7 +36,7 @@ enum TopicsPage {
     }
     table.column("Partitions", style: .number, order: "partitions") { "\(number: $0.partitions)" }
     table.column("Records", style: .number, order: "records") { "\(number: $0.records)" }
-    table.column("Size", style: .number, order: "bytes") { "\(bytes: $0.bytes)" }
+    table.column("Size", style: .number, order: "bytes") { .size($0.bytes, without: $0.remoteRecords) }
     table.column("Records/s", style: .number) { "\(rate: $0.recordsPerSecond)" }
     table.column("Oldest record") { .recordTime($0.oldestTimestamp) }
     table.column("Newest record") { .recordTime($0.newestTimestamp) }
@@ -114,7 +114,8 @@ enum TopicsPage {
       body += .notice(.bad, text)
     }
     body += .tiles([
-      .tile("Records", "\(number: topic.records)"), .tile("Size", "\(bytes: topic.bytes)"),
+      .tile("Records", "\(number: topic.records)"),
+      .tile("Size", .size(topic.bytes, without: topic.remoteRecords)),
       .tile("Records per second", "\(rate: topic.recordsPerSecond)", note: "over the last minute"),
     ])
     var table = Table<UsageOperations.PartitionUsage>("Partitions")
@@ -127,7 +128,7 @@ enum TopicsPage {
     table.column("First offset", style: .number) { "\($0.firstOffset)" }
     table.column("Next offset", style: .number, order: "end_offset") { "\($0.endOffset)" }
     table.column("Segments", style: .number) { "\(number: $0.segments)" }
-    table.column("Size", style: .number, order: "bytes") { "\(bytes: $0.bytes)" }
+    table.column("Size", style: .number, order: "bytes") { .size($0.bytes, without: $0.remoteRecords) }
     table.column("Queued", style: .number) { "\(number: $0.queued)" }
     table.column("Leader epoch", style: .number) { "\(number: $0.leaderEpoch)" }
     table.column("Newest record") { .recordTime($0.newestTimestamp) }
@@ -178,5 +179,12 @@ extension Markup {
     guard milliseconds <= Int64.max / 1_000_000 else { return "\(milliseconds) ms" }
     let time = Timestamp(nanoseconds: milliseconds * 1_000_000)
     return isPrecise ? "\(preciseTime: time)" : "\(time: time)"
+  }
+}
+
+extension Markup {
+  /// The size of a topic or partition, of which the disk may lack the oldest records.
+  static func size(_ bytes: Int, without remoteRecords: Int) -> Markup {
+    remoteRecords == 0 ? "\(bytes: bytes)" : "\(bytes: bytes) cached, more in Kafka"
   }
 }
