@@ -34,11 +34,18 @@ package struct JoinFiles {
   }
 
   /// Short digests of the keys by the names of their files, by which nodes can tell whether they have the same ones.
-  func keyDigests() throws -> [String: String] {
+  func keyDigests(for configuration: NodeConfiguration) throws -> [String: String] {
+    func digest(of path: FilePath) throws -> String {
+      let content = try files.contents(of: path, bytesMaximum: Self.fileBytesMaximum)
+      return String(SHA256.hash(content).withBytes { Hex.encode($0) }.prefix(16))
+    }
     var digests: [String: String] = [:]
     for name in Self.keys where try files.exists(directory.data / name) {
-      let content = try files.contents(of: directory.data / name, bytesMaximum: Self.fileBytesMaximum)
-      digests[name] = String(SHA256.hash(content).withBytes { Hex.encode($0) }.prefix(16))
+      digests[name] = try digest(of: directory.data / name)
+    }
+    if let path = configuration.sync.federation.keyEncryptionKeyFile {
+      // The sync server reports a file that cannot be read.
+      digests["sync.federation.key_encryption_key_file"] = try? digest(of: FilePath(path))
     }
     return digests
   }

@@ -14,6 +14,20 @@ extension NodeConfiguration {
   /// True if the node joins again by itself after a removal, which its mere absence can cause.
   package var isReplaceable: Bool { isOnKafka && files.disks.isEmpty }
 
+  /// Kafka has only the keys that nodes have made. A node without the operator's keys must not join, since it might lead.
+  func requireKeyFiles() throws {
+    let named = [
+      ("files.identities", files.identities),
+      ("sync.federation.key_encryption_key_file", sync.federation.keyEncryptionKeyFile),
+    ]
+    for case (let key, let path?) in named where try !LocalFileSystem().exists(FilePath(path)) {
+      throw CommandFailure(
+        .configuration, "\(key): \(path) does not exist",
+        hint:
+          "nodes on a Kafka cluster neither create nor exchange these keys, so give all nodes the same files")
+    }
+  }
+
   package func sealedKeys() throws -> SealedKeys {
     try SealedKeys(secrets: cluster.bootstrap.secret?.reveal() ?? "")
   }

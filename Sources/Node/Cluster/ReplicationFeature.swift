@@ -172,10 +172,10 @@ package struct ReplicationFeature: NodeFeature {
   private func openKeys(reportingIn setup: LockedValue<[String: String]>, _ scope: FeatureScope) async throws
     -> SharedKeyStore
   {
-    let noteKeys: @Sendable () throws -> Void = { [directory, logger = scope.logger] in
+    let noteKeys: @Sendable () throws -> Void = { [directory, node, logger = scope.logger] in
       // The copy of a replaced key must never be restored.
       try directory.repair(keys: [SharedKey.localUser], logger: logger)
-      let digests = try JoinFiles(directory).keyDigests()
+      let digests = try JoinFiles(directory).keyDigests(for: node)
       setup.withLock { $0.merge(digests) { _, new in new } }
     }
     try await scope.loops.pool.perform(noteKeys)

@@ -7,6 +7,7 @@ extension NodeConfiguration {
     try checkCombinations(inCluster: !cluster.bootstrap.nodes.isEmpty)
     try logDirectories.requireOwnFormat()
     try requireEngineOfCluster()
+    if isOnKafka { try requireKeyFiles() }
     _ = try defaultTopicSettings()
     for port in ClientPort.allCases { _ = try tlsEntry(of: port) }
   }

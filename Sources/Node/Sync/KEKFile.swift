@@ -14,15 +14,25 @@ package struct KEKFile: Sendable {
   private static let generation = LockedValue(())
 
   private let path: FilePath
+  /// Set if the operator has named the file. In a cluster, no other node would get a key that is generated there.
+  private let cluster: ClusterDirectory?
   private let files = LocalFileSystem()
 
   package init(_ configuration: SyncFederationConfiguration, data: FilePath) {
     path = configuration.keyEncryptionKeyFile.map { FilePath($0) } ?? data / Self.name
+    cluster = configuration.keyEncryptionKeyFile == nil ? nil : ClusterDirectory(in: data)
   }
 
   /// nil when the file does not exist, which is so until a signing key is generated.
   package func load() throws -> KeyEncryptionKey? {
-    guard try files.exists(path) else { return nil }
+    guard try files.exists(path) else {
+      guard try cluster?.exists == true else { return nil }
+      throw CommandFailure(
+        .configuration, "sync.federation.key_encryption_key_file: \(path) does not exist",
+        hint:
+          "copy it from another node; if no node has it yet, give all nodes the same output of `openssl rand -hex 32`"
+      )
+    }
     let text = try files.contents(of: path, bytesMaximum: SharedKeyStore.fileBytesMaximum)
     let words = text.withReadableBytes { String(decoding: $0, as: UTF8.self) }.split(
       whereSeparator: \.isWhitespace)

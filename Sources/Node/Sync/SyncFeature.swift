@@ -71,7 +71,13 @@ package struct SyncFeature: NodeFeature {
   package func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
     let spaces = try await scope.open(try configuration.domain)
     try requirePartitions(of: spaces)
-    if cluster == nil { try await scope.waitUntilLeading() }
+    if cluster == nil {
+      // The nodes do not exchange this file, and a wrong key must not stay unnoticed until a failover.
+      if configuration.federation.keyEncryptionKeyFile != nil && !scope.mayLead {
+        _ = try await openSigner(spaces, scope)
+      }
+      try await scope.waitUntilLeading()
+    }
     // This reads the tables, so it comes before anything that could not be repeated after their failure.
     let signer = try await openSigner(spaces, scope)
     let accounts = try await openTrialAccounts(scope)

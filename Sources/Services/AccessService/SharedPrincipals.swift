@@ -33,6 +33,8 @@ package final class SharedPrincipals: Sendable {
   private let values = LockedValue<[String: String]>([:])
   /// The names of the principals that are not in force as the node's files have them.
   private let overruled = LockedValue<[String]>([])
+  /// The names of the users with a key file that only other nodes have.
+  private let lacking = LockedValue<[String]>([])
 
   /// - Parameters:
   ///   - isRead: false if this node does not read the source, so that its empty list removes nothing.
@@ -100,6 +102,10 @@ package final class SharedPrincipals: Sendable {
       names.append(principal.name)
       return rights == SettingsState.withdrawn ? nil : principal.with(encodedRights: rights)
     }
+    if source == .keyFile && isRead {
+      let foreign = shared.filter { $0.value != SettingsState.withdrawn && own[$0.key] == nil }.keys
+      lacking.withLock { $0 = Set(foreign.map { String($0.prefix { $0 != " " }) }).sorted() }
+    }
     values.withLock { [own] in $0 = own }
     overruled.withLock { [names] in $0 = names.sorted() }
     return principals
@@ -118,7 +124,14 @@ package final class SharedPrincipals: Sendable {
     if let failure = settings.failure {
       return .degraded(reason: "the \(place) cannot be compared with those of the other nodes: \(failure)")
     }
-    if names.isEmpty { return .ready }
+    if names.isEmpty {
+      let users = lacking.withLock { $0 }
+      if users.isEmpty { return .ready }
+      return .degraded(
+        reason:
+          "this node refuses keys that other nodes accept, so give all nodes the same key files of: \(SharedSettings.list(users))"
+      )
+    }
     return .degraded(
       reason:
         "another node has removed or changed these \(place), so make the same edit here: \(SharedSettings.list(names)); "
