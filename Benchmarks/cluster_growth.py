@@ -69,7 +69,7 @@ async def at_rate(clients, operation, rate):
 
 
 async def connect(nodes, issuer):
-    """Returns connections with their users, who have one record each. Like a load balancer, the choice of a node ignores the space."""
+    """Returns connections with their users, who have one record each. The choice of a node ignores the space."""
 
     async def client(number):
         user = sync.User(issuer, f"user-{len(nodes)}-{number}")
