@@ -108,6 +108,21 @@ public struct RedundancyRules: Sendable {
     stripe.disks.contains(disk) && soundDisks(of: stripe).count { $0 != disk } < stripe.dataChunks
   }
 
+  /// Returns true if a node that has started with empty disks has to wait for the stripe: it is about to get missing chunks back,
+  /// or would not survive the loss of a node for another reason than its policy. No wait helps a stripe that is lost for good.
+  public func isAwaited(_ stripe: StripeLayout, by node: String) -> Bool {
+    guard stripe.disks.count(where: { $0.map(isGivenUp) == false }) >= stripe.dataChunks else { return false }
+    let (isExposed, isDegraded) = (spareNodes(of: stripe) == 0, isDegraded(stripe))
+    guard isExposed || isDegraded else { return false }
+    // The remedies do not count on the node's disks until these work.
+    guard disks.contains(where: { $0.node == node && $0.state == .online }) else { return true }
+    switch remedy(for: stripe) {
+    case .repair, .narrow: return true
+    case .disperse: return isExposed
+    default: return isExposed && isDegraded
+    }
+  }
+
   /// Returns true if the stripe has a chunk on a node that is drained.
   public func isOnDrainingNode(_ stripe: StripeLayout) -> Bool {
     stripe.disks.contains { $0.flatMap { sites[$0]?.isDraining } == true }

@@ -10,6 +10,7 @@ import HTTPServer
 import LibP2P
 import Lifecycle
 import Log
+import LogReplication
 import Membership
 import Namespace
 import Observability
@@ -35,10 +36,12 @@ struct HolderFeature: NodeFeature {
   private let hasAPI: Bool
   private let network = LockedValue<ChunkNetwork?>(nil)
   private let forwarding: ClusterReads.Requests
+  private let rebuild: RebuildWait
 
   init(_ node: NodeConfiguration, _ context: NodeContext) {
     (configuration, hasAPI) = (node.effectiveFiles, FilesAPIFeature.isEnabled(in: node))
     forwarding = PeerMethod("locate", context.calls)
+    rebuild = RebuildWait(rebuildDelay: configuration.rebuildDelay, context)
     // Until the start, a stream ends without a response.
     context.provide(
       PeerProtocol(name: ChunkProtocol.name) { [network] in try await network.withLock({ $0 })?.accept($0) })
@@ -50,6 +53,9 @@ struct HolderFeature: NodeFeature {
     }
     let principals = try await scope.need(AccessFeature.self).rules.principals
     let holder = try await openHolder(scope)
+    if let node = try await scope.need(ReplicationFeature.self)?.node {
+      try await rebuild.start(as: node.name, with: configuration.diskSettings(data: scope.data), scope)
+    }
     scope.provide(DiskCounter { holder.transfers })
     scope.every(.seconds(1), "files-packs") { try await holder.maintainPacks() }
     scope.reportHealth {

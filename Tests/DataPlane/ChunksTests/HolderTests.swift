@@ -46,6 +46,27 @@ struct HolderTests {
     #expect(try await cluster.store.read(stripe).content == content(6000))
   }
 
+  /// Each stripe has one data chunk. Of four nodes, the third is away and the fourth is new; 0 stands for a lost chunk.
+  @Test(
+    arguments: [
+      ([1, 2], false, false), ([1, 0], true, true), ([1, 2, 0], true, true), ([1, 3], true, true),
+      ([1, 2, 3], false, true), ([1], false, true), ([3, 0], true, true), ([0, 0], false, false),
+    ] as [([Int], Bool, Bool)])
+  func `an empty node waits for the stripes that can and must become safer`(
+    nodes: [Int], isAwaited: Bool, isAwaitedWithoutDisks: Bool
+  ) async throws {
+    let cluster = try await ClusterFixture(disks: [1, 1, 1, 1])
+    cluster.holders[2].set(.down)
+    await cluster.sendHeartbeats()
+    cluster.time.advance(by: HolderClient.offlineAfter)
+    await cluster.sendHeartbeats()
+    let stripe = StripeLayout(
+      dataChunks: 1, parityChunks: nodes.count - 1,
+      disks: nodes.map { $0 == 0 ? nil : cluster.holders[$0 - 1].disks[0].number }, contentBytes: 6000)
+    #expect(cluster.rules.isAwaited(stripe, by: cluster.holders[3].site.node) == isAwaited)
+    #expect(cluster.rules.isAwaited(stripe, by: "unknown") == isAwaitedWithoutDisks)
+  }
+
   @Test func `content is never stored on fewer nodes than the minimum`() async throws {
     let cluster = try await ClusterFixture(disks: [3, 1])
     cluster.holders[1].set(.down)

@@ -25,6 +25,7 @@ import Testing
   private var methods: [(name: String, request: any Decodable.Type, response: any Decodable.Type)] {
     [
       ("append", ForwardedAppend.self, ForwardedAppend.Outcome.self),
+      ("awaited-stripes", String.self, Int.self),
       ("blobs", BlobDirectory.Request.self, FileOutcome<BlobDirectory.Response>.self),
       ("control", ControlRequest.self, ControlResponse.self),
       ("damage", ByteBuffer.self, ByteBuffer.self),

@@ -126,6 +126,23 @@ extension FileAdministrator {
     try await RedundancyMonitor(service).refresh(isExact: false)
   }
 
+  /// Counts the stripes for which a node with empty disks has to wait. A count of 0 includes the latest writes and failures.
+  public func stripesAwaited(by node: String) async throws(FileOperationError) -> Int {
+    let monitor = RedundancyMonitor(service)
+    func count(isExact: Bool) async throws(FileOperationError) -> Int {
+      try await monitor.refresh(isExact: isExact)
+      let rules = monitor.rules
+      return monitor.groups.reduce(0) { $0 + (rules.isAwaited($1.layout, by: node) ? $1.stripes : 0) }
+    }
+    let known = try await count(isExact: false)
+    if known > 0 { return known }
+    // The former node may have ended a moment ago.
+    try await disks.refresh()
+    await service.chunks.checkDisks()
+    service.chunks.followHolders()
+    return try await count(isExact: true)
+  }
+
   /// The removal of a node reads chunks for at most this long, since its caller is waiting.
   private static let removalCheckTime = Duration.seconds(8)
 

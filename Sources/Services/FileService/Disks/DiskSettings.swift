@@ -53,6 +53,18 @@ package struct DiskSettings: Sendable {
       == true
   }
 
+  /// Counts the disks without a marker. A disk that fails or hangs does not count, and the chunk store reports it.
+  package func countEmpty() async throws -> Int {
+    var count = 0
+    for path in paths.values {
+      let isEmpty = try await readUnlessStalled {
+        (try? LocalFileSystem().exists(path / DiskMarker.fileName)) == false
+      }
+      if isEmpty == true { count += 1 }
+    }
+    return count
+  }
+
   package static func isInUse(_ path: FilePath) async throws -> Bool {
     let isLocked = try await readUnlessStalled {
       do throws(FileError) {
