@@ -19,6 +19,7 @@ import time
 
 import grpc
 
+import cluster_external
 import cluster_files
 import cluster_followers
 import cluster_growth
@@ -161,6 +162,7 @@ def main():
         measure_log(options)
     if options.only in (None, "kafka"):
         with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+            cluster_external.measure(f"{folder}/external", options.turns)
             cluster_kafka.measure(folder, options, seconds_without_writes, [kill, pause, transfer])
     for part, measure in (("growth", cluster_growth.measure), ("start", cluster_growth.measure_start)):
         if options.only in (None, part):

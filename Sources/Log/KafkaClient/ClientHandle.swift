@@ -8,7 +8,7 @@ final class ClientHandle: Sendable {
   /// For requests that are not repeated.
   static let timeoutMilliseconds: Int32 = 10_000
   /// For one attempt of a request to a leader, so that time remains for finding another leader.
-  private static let attemptMilliseconds = timeoutMilliseconds / 2
+  static let attemptMilliseconds = timeoutMilliseconds / 2
   private static let retryDelay = Duration.milliseconds(100)
   /// The longest wait for the coordinator to confirm that a consumer has left its group.
   private static let leaveTimeout = Duration.seconds(2)
@@ -94,7 +94,7 @@ final class ClientHandle: Sendable {
   ///
   /// librdkafka takes the leader from its cache. A client that neither produces nor consumes the topic keeps a wrong entry there for
   /// 15 minutes, unless it requests the metadata itself.
-  private func performOnLeader<Output: Sendable>(
+  func performOnLeader<Output: Sendable>(
     of topic: String, _ work: @escaping @Sendable (OpaquePointer) throws(KafkaClientError) -> Output
   ) async throws(KafkaClientError) -> Output {
     let time = SystemTime()
@@ -131,31 +131,36 @@ final class ClientHandle: Sendable {
 
   /// The first offset of a partition, and the end of what the client may read.
   func extent(topic: String, partition: Int) async throws(KafkaClientError) -> (first: Int64, end: Int64) {
-    let first = try await listOffset(Int64(RD_KAFKA_OFFSET_BEGINNING), topic: topic, partition: partition)
+    let first = try await offsets(
+      at: KafkaPosition.beginning, topic: topic, partitions: partition..<partition + 1)[0]
     let end = try await end(topic: topic, partition: partition)
     return (first, max(first, end))
   }
 
   func end(topic: String, partition: Int) async throws(KafkaClientError) -> Int64 {
-    try await listOffset(Int64(RD_KAFKA_OFFSET_END), topic: topic, partition: partition)
+    try await offsets(at: KafkaPosition.end, topic: topic, partitions: partition..<partition + 1)[0]
   }
 
-  /// Sends ListOffsets for one of the negative numbers that stand for the ends of a partition.
+  /// Sends ListOffsets for `KafkaPosition.beginning`, `KafkaPosition.end` or a time. The offset is negative if no record is that late.
   ///
   /// `rd_kafka_query_watermark_offsets` is no alternative: before librdkafka 2.3 it ignores its timeout, and calls a stopped broker
   /// forever.
-  private func listOffset(_ time: Int64, topic: String, partition: Int) async throws(KafkaClientError)
-    -> Int64
+  func offsets(at time: Int64, topic: String, partitions: Range<Int>) async throws(KafkaClientError)
+    -> [Int64]
   {
     try await performOnLeader(of: topic) { client throws(KafkaClientError) in
-      let list = [KafkaPosition(topic: topic, partition: partition, offset: time)].list
+      let list = partitions.map { KafkaPosition(topic: topic, partition: $0, offset: time) }.list
       defer { rd_kafka_topic_partition_list_destroy(list) }
       let code = rd_kafka_offsets_for_times(client, list, Self.attemptMilliseconds)
-      let result = list.pointee.elems[0]
-      for code in [code, result.err] where code != RD_KAFKA_RESP_ERR_NO_ERROR { throw KafkaClientError(code) }
+      let results = (0..<partitions.count).map { list.pointee.elems[$0] }
+      for code in [code] + results.map(\.err) where code != RD_KAFKA_RESP_ERR_NO_ERROR {
+        throw KafkaClientError(code)
+      }
       // Every partition has ends, so the response has left this one out.
-      if result.offset < 0 { throw KafkaClientError(RD_KAFKA_RESP_ERR__BAD_MSG) }
-      return result.offset
+      if time < 0 && results.contains(where: { $0.offset < 0 }) {
+        throw KafkaClientError(RD_KAFKA_RESP_ERR__BAD_MSG)
+      }
+      return results.map(\.offset)
     }
   }
 
@@ -165,7 +170,8 @@ final class ClientHandle: Sendable {
     await pool.shutdown()
   }
 
-  private func destroy() {
+  /// - Parameter release: frees the objects that refer to the client, on the client's thread.
+  func destroy(after release: @escaping @Sendable () -> Void = {}) {
     let isFirst = isClosed.withLock { isClosed in
       defer { isClosed = true }
       return !isClosed
@@ -174,6 +180,7 @@ final class ClientHandle: Sendable {
     let (client, context, isMember) = (client, context, isMember)
     do {
       try pool.start {
+        release()
         if isMember { Self.leaveGroup(client.value, context.logger) }
         rd_kafka_destroy_flags(client.value, RD_KAFKA_DESTROY_F_NO_CONSUMER_CLOSE)
         withExtendedLifetime(context) {}

@@ -11,6 +11,7 @@ public struct KafkaPosition: Hashable, Sendable {
 
   /// Stands for the first offset that a partition has, where a consumer is assigned to it.
   public static let beginning = Int64(RD_KAFKA_OFFSET_BEGINNING)
+  public static let end = Int64(RD_KAFKA_OFFSET_END)
 
   public init(topic: String, partition: Int, offset: Int64) {
     self.topic = topic
@@ -31,7 +32,7 @@ public final class KafkaConsumer: Sendable {
 
   private let handle: ClientHandle
 
-  private static let settings = [
+  static let settings = [
     ("isolation.level", "read_committed"), ("enable.auto.commit", "false"),
     ("enable.auto.offset.store", "false"), ("check.crcs", "true"), ("fetch.wait.max.ms", "100"),
     ("queued.max.messages.kbytes", "65536"),

@@ -17,6 +17,8 @@ public final class KafkaLog: Sendable {
     public var replicas: Int?
     /// See `EventLog.Configuration.sharedTopics`.
     package var sharedTopics: Set<TopicName> = []
+    /// The topics of other programs that declared projections may read, by their names in the cluster.
+    public var externalTopics: [String] = []
 
     public init(client: KafkaClientSettings) { self.client = client }
   }
@@ -33,7 +35,7 @@ public final class KafkaLog: Sendable {
   /// It has space for a part with its stamp, and leaves space for records that compression makes longer.
   private static let batchBytesMaximum = (RecordSplitter.partBytes + messageBytesMaximum) / 2
   /// A client looks for a partition's new leader only when it has given up on the frozen one, by default after a minute.
-  private static let clientDefaults = [
+  static let clientDefaults = [
     (name: "socket.timeout.ms", value: "5000"), ("socket.connection.setup.timeout.ms", "5000"),
     // A response has to arrive within that time.
     ("fetch.max.bytes", "8000000"),
@@ -60,6 +62,15 @@ public final class KafkaLog: Sendable {
 
   func name(of topic: TopicName) -> String {
     configuration.topicPrefix + (topic.text.hasPrefix(Self.internalPrefix) ? "varve." : "") + topic.text
+  }
+
+  /// False for the names that belong to a log or to Kafka itself.
+  package static func canBeExternal(_ name: String, beside prefix: String) -> Bool {
+    (try? TopicName(name)) != nil && !name.hasSuffix(LeaderRecord.topic)
+      && !name.hasSuffix(TopicName.metadata.text)
+      && ![prefix, internalPrefix, "varve.", TopicName.changesPrefix].contains {
+        !$0.isEmpty && name.hasPrefix($0)
+      }
   }
 
   func message(_ record: LeaderRecord) throws -> KafkaMessage {
@@ -144,6 +155,9 @@ public final class KafkaLog: Sendable {
     if name.hasSuffix(LeaderRecord.topic) || topic.text.hasPrefix("varve." + Self.internalPrefix) {
       throw refusal("the log needs that name in the Kafka cluster")
     }
+    if configuration.externalTopics.contains(where: { $0 == name || $0 == topic.text }) {
+      throw refusal("it is another program's topic, since event_log.kafka.external_topics lists it")
+    }
     if name.utf8.count > Self.nameBytesMaximum {
       throw refusal(
         "with its prefix it has more than the \(Self.nameBytesMaximum) characters that Kafka allows")
@@ -157,7 +171,9 @@ public final class KafkaLog: Sendable {
     for partition in unknown {
       let extent = try await extent(of: partition)
       if extent.first < extent.end {
-        throw refusal("the Kafka cluster's topic \(name) has records of another program; \(hint)")
+        throw refusal(
+          "the Kafka cluster's topic \(name) has records of another program; \(hint), "
+            + "and event_log.kafka.external_topics lets projections read such a topic")
       }
     }
     // One prefix may be the beginning of another.

@@ -38,6 +38,7 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
 
   /// The newest bounds that this process knows. A running node keeps them current.
   let bounds = LockedValue<[PartitionID: PartitionBounds]>([:])
+  package let externalTopics: [TopicName: ExternalTopic]
   private let configuration: KafkaLog.Configuration
   private let turns = AsyncSemaphore(permits: consumersMaximum)
   private let time = SystemTime()
@@ -47,7 +48,12 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
   private var isExpiring = false
   private var probes: [Key: [StampSearch.Probe]] = [:]
 
-  package init(_ configuration: KafkaLog.Configuration) { self.configuration = configuration }
+  package init(_ configuration: KafkaLog.Configuration) {
+    self.configuration = configuration
+    let names = Set(configuration.externalTopics.compactMap { try? TopicName($0) })
+    externalTopics = Dictionary(
+      uniqueKeysWithValues: names.map { ($0, ExternalTopic($0, configuration.client)) })
+  }
 
   // MARK: For readers
 

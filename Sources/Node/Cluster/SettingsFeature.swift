@@ -76,7 +76,7 @@ package struct SettingsFeature: NodeFeature {
     let file = scope.context.provided(StartedConfiguration.self).first?.sources.filePath
     return DeclarationFolder(
       at: named ?? file.map { FilePath($0).parent / "projections.d" }, mustExist: named != nil,
-      isWatched: node.projections.folderChanges == .automatic, declarations, scope)
+      declarations, scope)
   }
 
   private func health(of running: Running) async -> HealthState {

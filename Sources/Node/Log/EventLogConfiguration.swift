@@ -55,6 +55,7 @@ package struct KafkaLogConfiguration: ConfigurationSection {
   package var replicas = 0
   /// In bytes; 0 keeps the whole log.
   package var cache = 1 << 30
+  package var externalTopics: [String] = []
 
   package init() {}
 
@@ -69,6 +70,18 @@ package struct KafkaLogConfiguration: ConfigurationSection {
       "cache", \.cache, .bytes(0...1 << 50),
       "Size of the newest records that a node keeps on its disk; older records are read from the brokers. 0 keeps the whole log."
     )
+    section.list(
+      "external_topics", \.externalTopics, of: .string(bytes: 1...249), count: 0...100,
+      "Topics of other programs that declared projections may read in place, by their names in the Kafka cluster."
+    )
+    section.constraint(
+      "external topics need brokers, and full names that belong neither to a log nor to Kafka",
+      \.externalTopics, \.cluster.brokers
+    ) { kafka in
+      kafka.externalTopics.allSatisfy {
+        !kafka.cluster.brokers.isEmpty && KafkaLog.canBeExternal($0, beside: kafka.topicPrefix)
+      }
+    }
   }
 
   /// Every node writes their partitions itself.
@@ -78,6 +91,7 @@ package struct KafkaLogConfiguration: ConfigurationSection {
     var log = KafkaLog.Configuration(client: cluster.client(name: "log", logger: logger))
     log.topicPrefix = topicPrefix
     log.sharedTopics = Self.sharedTopics
+    log.externalTopics = externalTopics
     log.replicas = replicas > 0 ? replicas : nil
     return log
   }

@@ -28,8 +28,12 @@ package struct LogFeature: NodeFeature {
     configuration.topicDefaults = try node.defaultTopicSettings()
     if node.isOnKafka {
       configuration.sharedTopics = KafkaLogConfiguration.sharedTopics
+    }
+    if node.isOnKafka || !node.eventLog.kafka.externalTopics.isEmpty {
       configuration.remote = KafkaRecords(node.eventLog.kafka.log(logger: context.logger("log")))
-      if node.eventLog.kafka.cache > 0 { configuration.cacheBytes = node.eventLog.kafka.cache }
+      if node.isOnKafka && node.eventLog.kafka.cache > 0 {
+        configuration.cacheBytes = node.eventLog.kafka.cache
+      }
     }
     (reserved, scrub) = (node.reservedNames, node.eventLog.scrub)
     cluster = node.isInCluster ? ClusterDirectory(in: node.dataPath) : nil
@@ -78,6 +82,9 @@ package struct LogFeature: NodeFeature {
     let damage = await DamageKeeper(beside: log, scope)
     // A command changes nothing but what it was asked to, and its configuration need not be the node's.
     guard scope.isServing else { return log }
+    for (_, topic) in (log.remote as? KafkaRecords)?.externalTopics ?? [:] {
+      scope.spawn { await topic.watch() }
+    }
     // A follower's copy may show an import that its leader is still working on, or has finished since.
     try await scope.whenLeading { try UnfinishedImport.requireNone(in: log, reserved: reserved) }
     for found in log.consumers.compactMap(UnfinishedImport.init) {

@@ -12,16 +12,11 @@ package struct ProjectionsConfiguration: ConfigurationSection {
     case sqlite, postgres
   }
 
-  enum FolderChanges: String, CaseIterable, Sendable {
-    case automatic, manual
-  }
-
   enum UnknownTypes: String, CaseIterable, Sendable {
     case count, stop
   }
 
   var folder: String?
-  var folderChanges = FolderChanges.automatic
   var statementTimeout = WriteLimits().statementTimeout
   var sizeBytesMaximum = WriteLimits().sizeBytesMaximum
   var unknownTypes = UnknownTypes.count
@@ -53,9 +48,6 @@ package struct ProjectionsConfiguration: ConfigurationSection {
       "folder", \.folder, .directory,
       "Directory with the SQL files of declared projections. Default: projections.d beside the configuration file."
     )
-    section.key(
-      "folder_changes", \.folderChanges, .choice,
-      "automatic: apply the files of the folder whenever they change; manual: only when the node starts.")
     section.key(
       "statement_timeout", \.statementTimeout, .duration(.milliseconds(10) ... .seconds(3600)),
       "Timeout for a statement of a declared projection, which then stops and tries again.")

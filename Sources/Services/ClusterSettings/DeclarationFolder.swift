@@ -26,20 +26,18 @@ package final class DeclarationFolder: Sendable {
   private static let entriesMaximum = 1000
 
   package let path: FilePath?
-  private let mustExist, isWatched: Bool
+  private let mustExist: Bool
   private let shared: SharedSettings
   private let pool: BlockingPool
   private let logger: Logger
   private let state = LockedValue(State())
   private let scanning = AsyncMutex()
 
-  /// - Parameters:
-  ///   - path: nil on a node without a folder, which may still lead nodes that have one.
-  ///   - isWatched: false to read the files only once.
+  /// - Parameter path: nil on a node without a folder, which may still lead nodes that have one.
   package init(
-    at path: FilePath?, mustExist: Bool, isWatched: Bool, _ shared: SharedSettings, _ scope: FeatureScope
+    at path: FilePath?, mustExist: Bool, _ shared: SharedSettings, _ scope: FeatureScope
   ) {
-    (self.path, self.mustExist, self.isWatched, self.shared) = (path, mustExist, isWatched, shared)
+    (self.path, self.mustExist, self.shared) = (path, mustExist, shared)
     (pool, logger) = (scope.loops.pool, scope.context.logger("projections"))
   }
 
@@ -71,7 +69,7 @@ package final class DeclarationFolder: Sendable {
     defer { scanning.unlock() }
     // A leader whose folder cannot be read must still take the reports of the other nodes.
     var failure: (any Error)?
-    if let path, isWatched || state.withLock({ $0.files == nil }) {
+    if let path {
       do { try await pool.perform { [self] in note(try read(path)) } } catch { failure = error }
     }
     let known = state.withLock { $0 }

@@ -9,10 +9,12 @@ import DeclaredProjections
 import Disk
 import HTTP
 package import JSON
+import KafkaLog
 import Lifecycle
 import Log
 import Node
 import NodeTables
+import Observability
 package import Projections
 import Publishing
 import Runtime
@@ -404,6 +406,7 @@ struct StoredProjections {
   let log: any EventSource
   let models: any ReadModels
   let loop: EventLoop
+  let externalTopics: [TopicName: ExternalTopic]
 
   static func with<Output: Sendable>(
     _ call: NodeCall, _ access: ReadModelSchemas.Access = .reading, awaitsNode: Bool = true,
@@ -419,6 +422,8 @@ struct StoredProjections {
     if needsFence, let refusal = call.node.notLeader { throw refusal }
     let leaderLog = needsFence ? try await call.node.log() : nil
     let (storage, writer) = (try ReadModelStorage(configuration), call.node.startedLog)
+    let kafka =
+      writer?.remote as? KafkaRecords ?? KafkaRecords(configuration.eventLog.kafka.log(logger: .disabled))
     return try await TemporaryEventLoop.with { loop in
       let log = try configuration.storedEvents(on: loop, writer: writer)
       return try await storage.with(access, on: loop) {
@@ -426,13 +431,24 @@ struct StoredProjections {
           try await schemas.requireLog(with: configuration.logDirectories.openForReading().topics().map(\.id))
         }
         if let leaderLog { try await $0.takeOver(asLeaderOf: leaderLog) }
-        return try await body(StoredProjections(log: log, models: $0, loop: loop))
+        return try await body(
+          StoredProjections(log: log, models: $0, loop: loop, externalTopics: kafka.externalTopics))
       }
     }
   }
 
   func status(of projection: some Projection, _ generation: Generation) async throws -> ProjectionStatus {
     try await models.status(of: projection, generation, log: log, on: loop)
+  }
+
+  private func end(of partition: PartitionID) async throws(LogError) -> LogOffset {
+    guard let external = externalTopics[partition.topic], try await !log.contains(partition.topic) else {
+      return try await log.extent(of: partition).end
+    }
+    // The first line of a topic gets the ends for all.
+    let view = try await partition.index == 0 ? external.refresh() : external.view()
+    guard partition.index < view.extents.count else { throw .unknownPartition(partition) }
+    return view.extents[partition.index].end
   }
 
   /// Returns a line of the list for each partition, or `common` alone for tables without positions.
@@ -445,7 +461,7 @@ struct StoredProjections {
       (line.topic, line.partition) = (token.partition.topic.text, token.partition.index)
       line.position = token.next.value
       do throws(LogError) {
-        line.lag = Int(max(0, try await log.extent(of: token.partition).end.value - line.position))
+        line.lag = Int(max(0, try await end(of: token.partition).value - line.position))
       } catch {
         line.cause = line.cause ?? error.description
       }

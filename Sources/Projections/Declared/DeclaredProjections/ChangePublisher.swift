@@ -237,6 +237,7 @@ final class ChangePublisher {
     let last = try await opened.lastRecord()
     mark = last.map(ChangeMark.init(after:)) ?? ChangeMark()
     if !hasStamp || mark.stamp != stamp { mark.stamp = "" }
+    try await revision.refreshSources(in: log)
     // The mark may be from other topics, or from events that the log has lost.
     let partitions = try revision.partitions(in: log)
     mark.places = mark.places.filter { id, place in

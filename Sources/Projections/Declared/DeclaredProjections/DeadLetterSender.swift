@@ -1,11 +1,14 @@
 import Core
 import Database
+import KafkaLog
 import Log
 import Projections
 
 /// Copies rejected events to a topic, once each. `varve_rejects` is its queue, and the positions of a consumer say how far it is.
 struct DeadLetterSender {
   private static let (pageEvents, appendBytes) = (1000, 256 << 10)
+  /// In Kafka, reading fewer records than this is faster than a new request.
+  private static let seekDistance: Int64 = 10_000
   static let topicHeader = "varve_topic_id"
 
   let projection: ProjectionName
@@ -23,17 +26,16 @@ struct DeadLetterSender {
     // The projection reports these losses itself.
     guard tables.state.loss == nil, try tables.state.revision.deletedTopic(in: log) == nil else { return }
     let consumer = try Self.consumer(of: projection)
-    func position(_ partition: PartitionID) -> LogOffset {
-      log.position(of: consumer, in: partition)?.position ?? .zero
-    }
+    var positions = try await LetterPositions(of: tables.state.revision, in: log)
+    func position(_ partition: PartitionID) -> LogOffset { positions[partition] ?? .zero }
     let ends = tables.state.positions.filter { position($0.key).value < $0.value }
     if ends.isEmpty && !commitsAlways { return }
     let target = try await target()
     let count = try await send(from: position, to: ends, of: tables, unlessAfter: position(target.id))
     guard count > 0 || commitsAlways else { return }
-    for (partition, end) in ends { try await log.commit(consumer, partition, position: LogOffset(end)) }
+    try await positions.commit(ends)
     // The letters of a former leader, for events that these tables have yet to reach, must still be found later.
-    let sent = try await letters(in: target, from: position(target.id))
+    let sent = try await letters(in: target, from: position(target.id), tables.state.revision)
     guard
       sent.allSatisfy({ $0.next <= position($0.partition) || tables.state.positions[$0.partition] == nil }),
       position(target.id) != target.extent().end
@@ -68,24 +70,38 @@ struct DeadLetterSender {
             from: first, limit: Self.pageEvents)
         }.filter { $0.partition == source.id && $0.offset < end }
         guard let last = page.last else { break }
-        if sent == nil { sent = try await letters(in: try await target(), from: checked) }
+        if sent == nil {
+          sent = try await letters(in: try await target(), from: checked, tables.state.revision)
+        }
         let missing = page.filter { sent?.contains($0.position) == false }
-        count += try await append(missing, of: source) + page.count - missing.count
+        count += try await append(missing, of: source, tables.state.revision) + page.count - missing.count
         next = last.position.next
       }
     }
     return count
   }
 
-  private func append(_ events: [RejectedEvent], of source: Partition) async throws -> Int {
+  private func append(_ events: [RejectedEvent], of source: any SourcePartition, _ revision: Revision)
+    async throws -> Int
+  {
     var (letters, bytes, count): ([Record], Int, Int) = ([], 0, 0)
     var records: ArraySlice<StoredRecord> = []
-    let (settings, sourceID) = (try await target().settings, try log.topic(source.id.topic).id.description)
+    let (settings, sourceID) = (try await target().settings, revision.id(of: source.id.topic) ?? "")
+    let cursor = try (source as? ExternalPartition).map { try ExternalCursor($0.topic) }
     let limit = min(settings.recordBytesMaximum, settings.batchBytesMaximum)
     for event in events {
       if records.last?.offset ?? -1 < event.offset {
-        var subscription = try source.subscription(from: LogOffset(event.offset))
-        records = try await subscription.nextIfAny()?.records()[...] ?? []
+        if let cursor {
+          if event.offset - (records.last?.offset ?? 0) > Self.seekDistance {
+            try await cursor.seek(to: [source.id.index: event.offset])
+          }
+          records =
+            try await cursor.batch(of: source.id.index, in: event.offset..<event.offset + 1)?.records()[...]
+            ?? []
+        } else {
+          var subscription = try log.partition(source.id).subscription(from: LogOffset(event.offset))
+          records = try await subscription.nextIfAny()?.records()[...] ?? []
+        }
       }
       records = records.drop { $0.offset < event.offset }
       // Compaction may have replaced the record with a newer one.
@@ -108,7 +124,8 @@ struct DeadLetterSender {
   }
 
   /// The positions of the events whose letters are in a partition.
-  private func letters(in partition: Partition, from offset: LogOffset) async throws -> Set<ConsistencyToken>
+  private func letters(in partition: Partition, from offset: LogOffset, _ revision: Revision) async throws
+    -> Set<ConsistencyToken>
   {
     try await partition.sync()
     var found: Set<ConsistencyToken> = []
@@ -116,8 +133,7 @@ struct DeadLetterSender {
     while let batch = try await subscription.nextIfAny() {
       for stored in try batch.records() where stored.record.header("varve_projection") == projection.text {
         if let position = stored.record.header("varve_at").flatMap({ ConsistencyToken($0) }),
-          log.hasTopic(position.partition.topic),
-          try log.topic(position.partition.topic).id.description == stored.record.header(Self.topicHeader)
+          let id = revision.id(of: position.partition.topic), id == stored.record.header(Self.topicHeader)
         {
           found.insert(position)
         }

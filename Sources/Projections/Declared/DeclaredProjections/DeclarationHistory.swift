@@ -1,6 +1,7 @@
 package import Core
 public import Declarations
 import EventFields
+import KafkaLog
 public import Log
 public import Projections
 import Protobuf
@@ -16,6 +17,8 @@ public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible
   public let message: String
   public let hint: String?
   private(set) var isLoss = false
+  /// True for a loss that the tables have to remember, since its evidence may disappear.
+  var isFinal = false
   /// The event that has exceeded a limit of time or memory, if that is the reason.
   public internal(set) var event: ProjectionFailure?
   /// The end of the events that compaction has removed before this node has applied them, if that is the reason.
@@ -91,15 +94,20 @@ public struct Revision: Equatable, Sendable {
 
   /// One of its topics that was deleted, even if another one has its name now.
   func deletedTopic(in log: EventLog) throws -> TopicName? {
-    try topics.first { try !log.hasTopic($0) || log.topic($0).id.description != id(of: $0) }
+    try topics.first {
+      if isExternal($0) { return try log.externalTopic($0)?.view().extents.isEmpty ?? true }
+      return try !log.hasTopic($0) || log.topic($0).id.description != id(of: $0)
+    }
   }
 
   /// The partitions that it reads now. Throws if a topic was deleted.
-  func partitions(in log: EventLog) throws -> [Partition] {
+  func partitions(in log: EventLog) throws -> [any SourcePartition] {
     if let topic = try deletedTopic(in: log) {
-      throw DeclaredProjectionError(loss: "the topic \(topic) was deleted", in: name)
+      let reason = absence(of: topic, in: log)
+      if isExternal(topic) && log.externalTopic(topic) == nil { throw DeclaredProjectionError(reason) }
+      throw DeclaredProjectionError(loss: reason, in: name)
     }
-    return try topics.flatMap { try log.topic($0).partitions.map { try log.partition($0.id) } }
+    return try topics.flatMap { try log.sourcePartitions(of: $0).map { try log.sourcePartition($0.id) } }
   }
 
   /// The offsets up to which its partitions can be applied: open transactions are waited for.

@@ -2,6 +2,7 @@ import Core
 import Database
 import Declarations
 import EventFields
+import KafkaLog
 public import Log
 import Projections
 import Publishing
@@ -43,6 +44,8 @@ public struct DeclarationPlan: Sendable {
   private var base: Revision?
   /// The sources of that revision that are read from the same offsets as before.
   private var keptSources: [Varve_Declarations_V1_Source] = []
+  /// The external topics that the file reads, as they are now.
+  private let external: [Varve_Declarations_V1_Source]
   /// The gaps that the tables in use are to pass, by their ends.
   private var passedGaps: Positions = [:]
   /// A revision that a repair has removed, and that is stored again as it was.
@@ -59,12 +62,12 @@ public struct DeclarationPlan: Sendable {
   /// - Parameter lost: the revision of the projection's tables, if the log no longer has it.
   init(
     _ declaration: Declaration, _ options: Options, running: DeclaredProjection?, lost: Revision?,
-    _ context: DeclaredContext
+    external: [Varve_Declarations_V1_Source], _ context: DeclaredContext
   ) throws {
     let (history, log, name) = (context.history.withLock { $0 }, context.log, declaration.name)
     (self.declaration, self.options, previous) = (declaration, options, history.entries[name])
-    lostTopics = lost?.topics ?? []
-    missingTopics = declaration.topics.filter { !log.hasTopic($0) }
+    (lostTopics, self.external) = (lost?.topics ?? [], external)
+    missingTopics = declaration.topics.filter { !log.hasSource($0) }
     if context.settings.compiledProjections.contains(name) {
       throw DeclaredProjectionError(
         "\(name) is the name of one of Varve's own projections", hint: "rename the file")
@@ -75,6 +78,13 @@ public struct DeclarationPlan: Sendable {
         "there are \(others.count) declared projections, which is the maximum", hint: "drop one")
     }
     try requireNoCycle(through: others)
+    let written = [declaration.guardedTopic, declaration.errorPolicy.deadLetters].compactMap { $0 }
+    for topic in written + declaration.inputs.filter({ $0.format == .captured }).map(\.topic)
+    where log.externalTopic(topic) != nil {
+      throw DeclaredProjectionError(
+        "\(topic) is another program's topic, so it cannot be guarded, take rejected events, or have captured rows"
+      )
+    }
     try checkGuard(context)
     let unpublished = (running?.schema.changes ?? [:]).keys.filter { declaration.schema.changes[$0] == nil }
     try history.requireNoReader(
@@ -118,12 +128,11 @@ public struct DeclarationPlan: Sendable {
       )
     }
     for name in declaration.topics
-    where log.hasTopic(name) && !keptSources.contains(where: { $0.topic == name.text }) {
-      let topic = try log.topic(name)
-      if topic.partitions.contains(where: { $0.extent().first > .zero }) {
+    where log.hasSource(name) && !keptSources.contains(where: { $0.topic == name.text }) {
+      if try log.sourcePartitions(of: name).contains(where: { $0.extent().first > .zero }) {
         warnings.append("the first events of \(name) are deleted, so the tables begin with those that remain")
       }
-      if topic.settings.expiresEvents || log.hasBaselines(of: name) {
+      if try log.sourceSettings(of: name).expiresEvents || log.hasBaselines(of: name) {
         warnings.append(
           "\(name) has a retention limit: once it has deleted events, these tables cannot be rebuilt or verified"
         )
@@ -144,11 +153,13 @@ public struct DeclarationPlan: Sendable {
           "only `@on *` with an upsert of whole rows by :_key, and `@on null` with their deletion, need no earlier events, unless @errors skips some; "
           + "with --accept-loss, the file is applied anyway")
     }
-    for topic in declaration.topics where log.hasTopic(topic) && base?.topics.contains(topic) != true {
-      guard try log.topic(topic).settings.expiresEvents else { continue }
+    for topic in declaration.topics where log.hasSource(topic) && base?.topics.contains(topic) != true {
+      guard try log.sourceSettings(of: topic).expiresEvents else { continue }
       throw DeclaredProjectionError(
         "\(topic) has a retention limit, so the tables of \(declaration.name) could not be rebuilt",
-        hint: "remove the limit with `varve log topic alter`; with --accept-loss, the file is applied anyway")
+        hint:
+          "remove the limit \(log.hasTopic(topic) ? "with `varve log topic alter`" : "in Kafka"); with --accept-loss, the file is applied anyway"
+      )
     }
   }
 
@@ -272,7 +283,7 @@ public struct DeclarationPlan: Sendable {
 
   private func lossOfFormerTables(_ history: DeclarationHistory, _ log: EventLog) throws -> String? {
     if history.lostProjections(in: log).contains(declaration.name) {
-      let partitions = try declaration.topics.filter(log.hasTopic).flatMap { try log.topic($0).partitions }
+      let partitions = try declaration.topics.filter(log.hasSource).flatMap(log.sourcePartitions)
       return try partitions.compactMap { try Self.loss(in: $0) }.first
     }
     guard let previous, previous.drop?.deletesTables == false else { return nil }
@@ -282,19 +293,22 @@ public struct DeclarationPlan: Sendable {
   static func loss(of tables: TablesState, _ log: EventLog) throws -> String? {
     let order = tables.revision.orderTopic
     if tables.orderOffset > 0 && !log.hasTopic(order) { return "the topic \(order) was deleted" }
-    return try tables.loss ?? loss(of: tables.revision, log)
+    if let loss = try tables.loss ?? loss(of: tables.revision, log) { return loss }
+    return try tables.revision.externalTopics.flatMap(log.sourcePartitions)
+      .first { $0.nextOffset.value < tables.positions[$0.id, default: 0] }.map { "\($0.id) has lost events" }
   }
 
   private static func loss(of revision: Revision, _ log: EventLog) throws -> String? {
-    if let topic = try revision.deletedTopic(in: log) { return "the topic \(topic) was deleted" }
+    if let topic = try revision.deletedTopic(in: log) { return revision.absence(of: topic, in: log) }
     if log.hasCompactedAway(eventsOf: revision) { return "its compacted topic may lack events" }
-    let topics = (revision.topics + [revision.orderTopic]).filter(log.hasTopic)
-    return try topics.flatMap { try log.topic($0).partitions }.compactMap {
+    let topics = (revision.topics + [revision.orderTopic]).filter(log.hasSource)
+    return try topics.flatMap(log.sourcePartitions).compactMap {
       try loss(in: $0, from: revision.start[$0.id] ?? 0, acceptedEnd: revision.acceptedEnds[$0.id] ?? 0)
     }.first
   }
 
-  private static func loss(in partition: Partition, from needed: Int64 = 0, acceptedEnd: Int64 = 0) throws
+  private static func loss(in partition: any SourcePartition, from needed: Int64 = 0, acceptedEnd: Int64 = 0)
+    throws
     -> String?
   {
     let first = partition.extent().first.value
@@ -335,7 +349,7 @@ public struct DeclarationPlan: Sendable {
     event.reservedPrefixes = context.settings.reserved.topicPrefixes
     event.revision = Int32(clamping: context.history.withLock { $0.nextNumber(of: declaration.name) })
     event.sources = try declaration.topics.sorted().map { name in
-      if let kept = keptSources.first(where: { $0.topic == name.text }) { return kept }
+      if let known = (keptSources + external).first(where: { $0.topic == name.text }) { return known }
       let topic = try context.log.topic(name)
       let extents = try topic.partitions.map { try context.log.partition($0.id).extent() }
       var source = Varve_Declarations_V1_Source()

@@ -2,6 +2,7 @@ import Core
 import Database
 public import Declarations
 import EventFields
+import KafkaLog
 public import Log
 public import Observability
 public import Projections
@@ -162,7 +163,8 @@ public final class DeclarationRegistry: TableRegistry {
     }
     try await log.release(try DeclaredProjection.consumer(of: name))
     try await log.release(try DeadLetterSender.consumer(of: name))
-    for topic in Set(entry.revisions.map(\.orderTopic)) where log.acceptsAppends && log.hasTopic(topic) {
+    for topic in Set(try entry.revisions.map(\.orderTopic) + [LetterPositions.topic(of: name)])
+    where log.acceptsAppends && log.hasTopic(topic) {
       try await log.deleteTopic(topic)
     }
     if entry.drop?.deletesTables == true, try await !models.generations(of: name).isEmpty {
@@ -182,12 +184,18 @@ public final class DeclarationRegistry: TableRegistry {
   {
     try await refresh()
     let lost = try await lostRevision(of: declaration.name)
-    return try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { [self] in
+    var external: [Varve_Declarations_V1_Source] = []
+    for topic in declaration.topics.compactMap(context.log.externalTopic) {
+      external.append(try await topic.source())
+    }
+    return try await context.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
+      [self, external] in
       try requireNoNewReservedSource(in: declaration)
       if declaration.errorPolicy.deadLetters != nil {
         try requireNoReservedSource(ofLettersFrom: declaration.topics)
       }
-      return try DeclarationPlan(declaration, options, running: self[declaration.name], lost: lost, context)
+      return try DeclarationPlan(
+        declaration, options, running: self[declaration.name], lost: lost, external: external, context)
     }
   }
 
@@ -243,12 +251,13 @@ public final class DeclarationRegistry: TableRegistry {
     defer { running?.sending.unlock() }
     if declaration.errorPolicy.deadLetters != nil {
       // Events of the past get no dead letters.
-      let consumer = try DeadLetterSender.consumer(of: declaration.name)
+      var sent = try await LetterPositions(
+        of: revision, in: log,
+        isNew: running?.live?.declaration.errorPolicy.deadLetters == nil
+          && previous?.latest.event.deadLetters.isEmpty != false)
       let stopped = plan.action == .update ? running?.live?.state.positions : nil
-      for (partition, end) in try stopped ?? revision.ends(in: log)
-      where log.position(of: consumer, in: partition) == nil {
-        try await log.commit(consumer, partition, position: LogOffset(end))
-      }
+      let missing = try (stopped ?? revision.ends(in: log)).filter { sent[$0.key] == nil }
+      try await sent.commit(missing)
     }
     try await append([try revision.event.record(of: declaration.name)]) {
       try plan.requireLastingSources(in: log)

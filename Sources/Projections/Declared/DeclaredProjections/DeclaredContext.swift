@@ -66,8 +66,14 @@ final class DeclaredContext: Sendable {
     func isAccepted(_ offset: LogOffset) -> Bool {
       offset.value >= history.withLock { $0.entries[projection]?.latest.guardedFrom } ?? .max
     }
+    func id(of topic: TopicName) -> String? {
+      if log.hasTopic(topic) { return try? log.topic(topic).id.description }
+      return history.withLock {
+        $0.entries[projection]?.revisions.last { $0.isExternal(topic) }?.id(of: topic)
+      }
+    }
     return engine.decisions.skips(of: projection).filter {
-      !isAccepted($0.offset) && $0.topicID == (try? log.topic($0.partition.topic))?.id.description
+      !isAccepted($0.offset) && $0.topicID == id(of: $0.partition.topic)
     }
   }
 

@@ -1,6 +1,8 @@
+import Core
 public import Database
 public import Declarations
 import Disk
+import KafkaLog
 public import Log
 public import Projections
 public import Publishing
@@ -126,19 +128,25 @@ extension DeclaredProjection: PublishedTables {
     var goal = try revision.ends(in: context.log)
     let applied = try tablesInUse().state.positions
     var cut: LogMoment?
+    var externalCut: [TopicName: [LogOffset]] = [:]
     if case .time(let time) = end {
       let now = context.time.wall.milliseconds
       cut = try await context.log.withMoments { $0.moment(at: time - 1, now: now) }
+      for topic in revision.externalTopics {
+        externalCut[topic] = try await context.log.externalTopic(topic)?.offsets(notBefore: time)
+      }
     }
     var (open, stable) = (OrderedReader.OpenTransactions(), Positions())
     for partition in goal.keys {
-      let key = LogMoment.Key(try context.log.topic(partition.topic).id, partition.index)
+      let id = revision.isExternal(partition.topic) ? .zero : try context.log.topic(partition.topic).id
+      let key = LogMoment.Key(id, partition.index)
       let offset: LogOffset =
         switch end {
         case .newest: LogOffset(.max)
         case .offset(let offset): offset
         case .positions(let positions): positions[partition] ?? .zero
-        case .time: LogOffset(cut?.ends[key] ?? 0)
+        case .time:
+          externalCut[partition.topic]?.dropFirst(partition.index).first ?? LogOffset(cut?.ends[key] ?? 0)
         }
       // The order of later events may not be decided yet.
       let limit = min(offset.value, applied[partition, default: 0])
@@ -317,7 +325,7 @@ extension DeclaredProjection {
   var partitionStatuses: [ProjectionPartitionStatus] {
     (live?.state.tokens ?? []).map { position in
       // A partition that is gone has no lag, and the projection's error reports it.
-      let end = (try? context.log.partition(position.partition).lastStableOffset) ?? .zero
+      let end = (try? context.log.sourcePartition(position.partition).lastStableOffset) ?? .zero
       return state.withLock { state in
         ProjectionPartitionStatus(
           projection: name, at: position,

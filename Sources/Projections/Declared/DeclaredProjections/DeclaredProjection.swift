@@ -319,6 +319,8 @@ public final class DeclaredProjection: Sendable {
   }
 
   private func converge(on entry: DeclarationHistory.Entry) async throws {
+    // The tables are opened even without Kafka, and whatever reads events reports the error.
+    try? await entry.latest.refreshSources(in: context.log)
     try await observe(entry)
     try await closeIfRestored()
     let former = live
@@ -385,6 +387,7 @@ public final class DeclaredProjection: Sendable {
   private func build(_ target: Revision) async throws {
     do {
       update { $0.buildStart = nil }
+      try await target.refreshSources(in: context.log, isFull: true)
       let tables: OpenGeneration
       do {
         let opened = try await openBuild(of: target)

@@ -1,4 +1,5 @@
 import Core
+import KafkaLog
 import Log
 import Projections
 import Protobuf
@@ -38,6 +39,7 @@ final class OrderedReader {
   /// The partitions whose next events, beyond their limits, precede an event that was read. A replay cannot be continued with them.
   private(set) var overtaken: Set<PartitionID> = []
   let transactions: TransactionIndex
+  let external: ExternalReader
   /// The records that a trial leaves out.
   var erased: [TopicName: RecordErasure.Predicate] = [:]
   /// The topics of which the tables need every event. The leader may have compacted such a topic while this node was away.
@@ -62,6 +64,7 @@ final class OrderedReader {
     (self.revision, self.isOrderFree, self.log, self.positions) = (revision, isOrderFree, log, positions)
     (self.orderOffset, nextOrderOffset) = (orderOffset, orderOffset)
     transactions = TransactionIndex(revision, in: log, from: positions)
+    external = ExternalReader(revision, in: log)
   }
 
   var isWithinTransaction: Bool { groupEnd != nil || !commitEnds.isEmpty }
@@ -82,6 +85,7 @@ final class OrderedReader {
         steps.removeFirst()
         continue
       }
+      if let topic = external.topic(id.topic) { return try await peek(at: position..<end, of: id, in: topic) }
       let queue = try queue(of: id, from: position)
       let stable = queue.partition.lastStableOffset.value
       // A follower may get the order before the events.
@@ -115,7 +119,27 @@ final class OrderedReader {
     }
   }
 
+  /// Offsets without records are no loss here: Kafka's client hides markers and aborted transactions, and reports deleted records.
+  private func peek(at offsets: Range<Int64>, of id: PartitionID, in topic: ExternalTopic) async throws
+    -> Piece
+  {
+    func lacksOffsets(_ view: ExternalTopic.View) -> Bool {
+      view.extents.dropFirst(id.index).first?.end.value ?? 0 < offsets.upperBound
+    }
+    // The node that has written the order may have seen a later end.
+    if try lacksOffsets(topic.view()), try await lacksOffsets(topic.refresh()) {
+      throw DeclaredProjectionError(
+        loss: "\(id) has lost events before offset \(offsets.upperBound)", in: revision.name)
+    }
+    let batch = try await queue(of: id, from: offsets.lowerBound).batch(at: 0, before: offsets.upperBound)
+    return Piece(
+      partition: id, batch: batch, offsets: offsets.clamped(to: 0..<(batch?.header.nextOffset ?? .max)))
+  }
+
   func advance(_ partition: PartitionID, to position: Int64) {
+    if external.topic(partition.topic) != nil, let batch = queues[partition]?.batches.first {
+      external.pass(batch, of: partition, to: position)
+    }
     positions[partition] = position
     queues[partition]?.remove(before: position)
     if let end = commitEnds[partition], position >= end { commitEnds[partition] = nil }
@@ -142,7 +166,7 @@ final class OrderedReader {
     return found != nil
   }
 
-  private func requireAccepted(_ gap: Range<LogOffset>, in partition: Partition) throws {
+  private func requireAccepted(_ gap: Range<LogOffset>, in partition: any SourcePartition) throws {
     if partition.settings.cleanup.compacts
       || gap.upperBound.value <= revision.acceptedEnds[partition.id, default: 0]
     {
@@ -151,7 +175,9 @@ final class OrderedReader {
     throw DeclaredProjectionError(loss: EventLoss.gap(partition.id, gap).description, in: revision.name)
   }
 
-  private func requireUncompacted(_ header: RecordBatchHeader, from position: Int64, in partition: Partition)
+  private func requireUncompacted(
+    _ header: RecordBatchHeader, from position: Int64, in partition: any SourcePartition
+  )
     throws
   {
     let (id, start) = (partition.id, max(position, revision.acceptedEnds[partition.id, default: 0]))
@@ -167,13 +193,25 @@ final class OrderedReader {
 
   private func queue(of id: PartitionID, from position: Int64) throws -> BatchQueue {
     if let queue = queues[id] { return queue }
+    if external.topic(id.topic) != nil, let partition = try log.sourcePartition(id) as? ExternalPartition {
+      var next = position
+      let queue = BatchQueue(partition) { [unowned self] end in
+        next = max(next, positions[id, default: 0])
+        guard next < end, let batch = try await external.batch(of: partition, in: next..<end, positions)
+        else { return nil }
+        next = batch.header.nextOffset
+        return batch
+      }
+      queues[id] = queue
+      return queue
+    }
     var options = BatchReader.Options()
     options.controlBatches = true
     options.blockBytes = max(4096, min(options.blockBytes, Self.bufferBytes / max(1, positions.count)))
     let partition = try log.partition(id)
     do throws(LogError) {
-      let queue = BatchQueue(
-        partition, try partition.subscription(from: LogOffset(position), options: options))
+      var subscription = try partition.subscription(from: LogOffset(position), options: options)
+      let queue = BatchQueue(partition) { _ in try await subscription.nextIfAny() }
       queue.isErased = erased[id.topic]
       queues[id] = queue
       return queue
@@ -188,6 +226,7 @@ final class OrderedReader {
   /// Returns false if there is nothing more to read now.
   private func findSteps(mayWait: Bool) async throws -> Bool {
     if let limits, positions.reaches(limits) { return false }
+    try await external.check(positions)
     if !isOrderFree, try await readOrder() { return true }
     if let limits {
       // A free order is replayed differently on purpose, so that a verification shows handlers that depend on the order.
@@ -201,7 +240,7 @@ final class OrderedReader {
       return !steps.isEmpty
     } else if !mayWait {
       return false
-    } else if ends.count == 1 {
+    } else if ends.count == 1 && external.isEmpty {
       // One partition needs no written order, as long as its events were there before a second partition was.
       if !log.acceptsAppends {
         do { try await log.confirmSettings() } catch {
@@ -245,10 +284,16 @@ final class OrderedReader {
     if !log.hasTopic(revision.orderTopic) { try await log.addTopic(revision.orderTopic, TopicSettings()) }
     let order = try log.partition(PartitionID(revision.orderTopic, 0))
     let new: [Step]
-    if nextOrderOffset == 0, revision.start.count == 1, let first = revision.start.keys.first {
+    if nextOrderOffset == 0, external.isEmpty, revision.start.count == 1,
+      let first = revision.start.keys.first
+    {
       // The topic has grown. Any node may have applied all that its first partition has.
       try await log.partition(first).sync()
       new = [(first, try log.partition(first).lastStableOffset.value)]
+    } else if !external.isEmpty && revision.topics.count > 1 {
+      // An event must not overtake an earlier one merely because the end of its topic was seen first.
+      try await revision.refreshSources(in: log)
+      new = try await merge(upTo: revision.ends(in: log))
     } else {
       new = try await merge(upTo: ends)
     }
@@ -275,7 +320,7 @@ final class OrderedReader {
     var heads: [(queue: BatchQueue, index: Int, batch: RecordBatch?, end: Int64)] = []
     for (id, end) in ends.sorted(by: { $0.key < $1.key }) where positions[id, default: 0] < end {
       let queue = try queue(of: id, from: positions[id, default: 0])
-      let batch = try await queue.batch(at: 0)
+      let batch = try await queue.batch(at: 0, before: end)
       heads.append((queue, 0, batch, end))
     }
     func time(_ index: Int) -> Int64 {
@@ -309,7 +354,7 @@ final class OrderedReader {
       if end == head.end {
         heads.remove(at: oldest)
       } else {
-        let batch = try await head.queue.batch(at: head.index + 1)
+        let batch = try await head.queue.batch(at: head.index + 1, before: head.end)
         heads[oldest] = (head.queue, head.index + 1, batch, head.end)
       }
     }
@@ -322,24 +367,25 @@ final class OrderedReader {
 
 /// The batches of a partition that were read and not yet passed.
 private final class BatchQueue {
-  let partition: Partition
+  let partition: any SourcePartition
   let hasChanges: Bool
   var isErased: RecordErasure.Predicate?
-  private var subscription: LogSubscription
-  private var batches: ArraySlice<RecordBatch> = []
+  private let next: (_ end: Int64) async throws -> RecordBatch?
+  private(set) var batches: ArraySlice<RecordBatch> = []
 
-  init(_ partition: Partition, _ subscription: LogSubscription) {
-    (self.partition, self.subscription) = (partition, subscription)
+  init(_ partition: any SourcePartition, next: @escaping (Int64) async throws -> RecordBatch?) {
+    (self.partition, self.next) = (partition, next)
     hasChanges = partition.settings.changeSources != nil
   }
 
-  func batch(at index: Int) async throws(LogError) -> RecordBatch? {
+  /// - Parameter end: the offset up to which the records of an external topic are waited for.
+  func batch(at index: Int, before end: Int64 = .max) async throws -> RecordBatch? {
     while batches.count <= index {
-      guard let batch = try await subscription.nextIfAny() else { return nil }
+      guard let batch = try await next(end) else { return nil }
       do throws(RecordError) {
         if let isErased { batches.append(try batch.erasing(where: isErased)) } else { batches.append(batch) }
       } catch {
-        throw .record(partition.id, LogOffset(batch.header.baseOffset), error)
+        throw LogError.record(partition.id, LogOffset(batch.header.baseOffset), error)
       }
     }
     return batches[batches.startIndex + index]
@@ -357,16 +403,16 @@ private final class BatchQueue {
 
 /// The ends of some partitions. Take them before reading, so that the wait afterwards misses no append.
 struct AppendWatch {
-  private let ends: [(Partition, LogOffset)]
+  private let ends: [(any SourcePartition, LogOffset)]
   /// Requests whose next arrival ends the wait too.
   var appends: PendingAppends?
 
-  init(_ partitions: [Partition]) { ends = partitions.map { ($0, $0.extent().end) } }
+  init(_ partitions: [any SourcePartition]) { ends = partitions.map { ($0, $0.extent().end) } }
 
   /// Returns when one of the partitions has grown, or after the timeout. Call it on `loop`.
   func wait(on loop: EventLoop, atMost timeout: Duration) async throws(CancellationError) {
     let condition = AsyncCondition(loop)
-    var tickets: [(Partition, UInt64)] = []
+    var tickets: [(any SourcePartition, UInt64)] = []
     defer { for (partition, ticket) in tickets { partition.cancelNotification(ticket) } }
     for (partition, end) in ends {
       if let ticket = partition.notify(from: end, { _ = loop.post { _ in condition.wake() } }) {

@@ -17,6 +17,7 @@ final class TablesApplier {
     var decoded = DecodedEvents()
     var positions: Positions = [:]
     var orderOffset: Int64 = 0
+    var landmarks: [PartitionID: Landmark] = [:]
     /// The point after the chunk.
     var boundary = Boundary.batch
     var overtaken: Set<PartitionID> = []
@@ -69,7 +70,12 @@ final class TablesApplier {
       follower.input.value.reader.limits = limits
       follower.input.value.reader.openTransactions = open
       return try await withCleanup {
-        try await body(follower)
+        do { return try await body(follower) } catch let error as DeclaredProjectionError where error.isFinal
+        {
+          try await store.change { try $0.writer.setState(TablesState.Key.loss, ByteBuffer(error.message)) }
+          try generation?.recordCommit(try await store.state())
+          throw error
+        }
       } cleanup: {
         follower.readAhead?.task.cancel()
         await follower.readAhead?.task.value
@@ -106,6 +112,7 @@ final class TablesApplier {
     let reader = OrderedReader(
       state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
       orderOffset: state.orderOffset)
+    reader.external.resume(state)
     reader.transactions.logger = counts?.logger
     if generation != nil && context.log.replica != nil && !store.isShared {
       reader.historyTopics = Set(declaration.topics.filter(declaration.needsHistory))
@@ -127,7 +134,7 @@ final class TablesApplier {
     try Task.checkCancellation()
     let (log, order) = (context.log, state.revision.orderTopic)
     var watch = AppendWatch(
-      try state.revision.partitions(in: log) + (log.hasTopic(order) ? log.topic(order).partitions : []))
+      try state.revision.partitions(in: log) + (log.hasTopic(order) ? log.sourcePartitions(of: order) : []))
     watch.appends = appends
     try await reconcileChanges()
     let wasAhead = readAhead != nil
@@ -204,7 +211,7 @@ final class TablesApplier {
         reader.isWithinTransaction ? .withinTransaction : next < piece.offsets.upperBound ? .event : .batch
       if count > 0 { chunk.decoded.events[count - 1].boundary = chunk.boundary }
     }
-    chunk.overtaken = reader.overtaken
+    (chunk.overtaken, chunk.landmarks) = (reader.overtaken, reader.external.landmarks)
     (chunk.positions, chunk.orderOffset) = (reader.positions, reader.orderOffset)
     return chunk
   }
@@ -454,6 +461,10 @@ final class TablesApplier {
       (new.positions, new.orderOffset) = (chunk.positions, chunk.orderOffset)
     }
     try writer.setPositions(new.positions.filter { state.positions[$0.key] != $0.value })
+    for (partition, landmark) in chunk.landmarks where state.positions[partition] != new.positions[partition]
+    {
+      try writer.setState(TablesState.Key.landmark(of: partition), ByteBuffer(landmark.description))
+    }
     if new.orderOffset != state.orderOffset {
       try writer.setState(TablesState.Key.order, ByteBuffer("\(new.orderOffset)"))
     }

@@ -17,6 +17,8 @@ package struct TablesBackup: Sendable {
   package init(of log: EventLog, on loop: EventLoop) async throws {
     (self.log, self.loop) = (log, loop)
     history = try await DeclarationHistory(in: log.events)
+    // A backup needs no external topic. Tables whose topics are unknown count as irreplaceable.
+    for revision in history.declared { try? await revision.refreshSources(in: log, isFull: true) }
   }
 
   /// The projections whose tables can contain events that the log no longer has.
@@ -111,7 +113,7 @@ package struct TablesBackup: Sendable {
 
   /// True if an offset that the tables have yet to read has no record.
   private func isSparse(after state: TablesState) async throws -> Bool {
-    let partitions = try state.revision.partitions(in: log)
+    let partitions = try state.revision.localPartitions(in: log)
     return try await loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
       () throws(any Error) in
       try partitions.contains { partition in
@@ -128,7 +130,7 @@ package struct TablesBackup: Sendable {
 
   private func isInPastOfLog(_ state: TablesState) -> Bool {
     // Tables outlast the deletion of their topics.
-    let partitions = (try? state.revision.partitions(in: log)) ?? []
+    let partitions = (try? state.revision.localPartitions(in: log)) ?? []
     return history.entries[state.revision.name]?.revisions.contains(state.revision) == true
       && partitions.allSatisfy { state.positions[$0.id, default: 0] <= $0.extent().end.value }
   }

@@ -185,14 +185,15 @@ extension EventLog {
   }
 
   func removesEvents(of revision: Revision) -> Bool {
-    compactsEvents(of: revision)
+    // The owner of an external topic may remove events at any time.
+    !revision.externalTopics.isEmpty || compactsEvents(of: revision)
       || sources(of: revision).contains { $0.settings.expiresEvents || hasBaselines(of: $0.id.topic) }
   }
 
   /// True if compaction may have removed events on which the rows depend, as those of a counter do.
   func hasCompactedAway(eventsOf revision: Revision) -> Bool {
     let compacted = sources(of: revision).filter {
-      $0.settings.cleanup.compacts && $0.segmentStart(of: $0.nextOffset) > .zero
+      $0.settings.cleanup.compacts && $0.hasSealedRecords
     }
     // The projection itself reports a declaration that cannot be parsed.
     guard !compacted.isEmpty, let declaration = try? revision.parse() else { return false }
@@ -202,7 +203,7 @@ extension EventLog {
   /// The compacted topics of which a declaration needs more than the last record of each key.
   func compactedHistory(of declaration: Declaration) -> [TopicName] {
     declaration.topics.filter {
-      (try? topic($0))?.settings.cleanup.compacts == true && declaration.needsHistory(of: $0)
+      (try? sourceSettings(of: $0))?.cleanup.compacts == true && declaration.needsHistory(of: $0)
     }
   }
 
@@ -211,5 +212,7 @@ extension EventLog {
   }
 
   /// The projection itself reports a topic that is deleted or damaged.
-  private func sources(of revision: Revision) -> [Partition] { (try? revision.partitions(in: self)) ?? [] }
+  private func sources(of revision: Revision) -> [any SourcePartition] {
+    (try? revision.partitions(in: self)) ?? []
+  }
 }

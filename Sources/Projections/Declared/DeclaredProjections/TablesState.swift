@@ -13,6 +13,7 @@ public struct TablesState: Sendable {
   enum Key {
     static let (declaration, order, loss) = ("declaration", "order", "loss")
     static func timeline(of topic: TopicName) -> String { "timeline.\(topic)" }
+    static func landmark(of partition: PartitionID) -> String { "landmark.\(partition)" }
     static func changes(of table: String) -> String { "changes.\(table)" }
     static func compared(_ table: String) -> String { "compared.\(table)" }
     static func reached(_ revision: Revision) -> String { "revision.\(revision.number)" }

@@ -196,11 +196,11 @@ final class TransactionIndex {
         }
       }
     }
-    return cut
+    return cut.merging(ends.filter { revision.isExternal($0.key.topic) }, uniquingKeysWith: max)
   }
 
   private func currentScans() throws -> [Scan] {
-    try revision.partitions(in: log).map { partition in
+    try revision.localPartitions(in: log).map { partition in
       let position = start[partition.id, default: 0]
       if let scan = scans[partition.id], scan.next >= position {
         scan.forget(before: position)
@@ -222,7 +222,7 @@ final class TransactionIndex {
       }
       confirmed = Positions(ends, uniquingKeysWith: max)
     }
-    return try revision.partitions(in: log).count == scans.count
+    return try revision.localPartitions(in: log).count == scans.count
   }
 
   /// An open part either still lacks its copy of a marker, or belongs to the producer's next transaction. A cut of the log tells which.
@@ -247,6 +247,7 @@ final class TransactionIndex {
 
 extension TablesState {
   func reachableEnds(in log: EventLog) async throws -> Positions {
-    try await TransactionIndex(revision, in: log, from: positions).reachableEnds()
+    try await revision.refreshSources(in: log)
+    return try await TransactionIndex(revision, in: log, from: positions).reachableEnds()
   }
 }

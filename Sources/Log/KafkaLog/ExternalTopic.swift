@@ -1,0 +1,232 @@
+import Core
+import KafkaClient
+package import Log
+import Runtime
+
+/// Another program's topic in the Kafka cluster, which declared projections read in place. It has no client before its first use.
+package final class ExternalTopic: Sendable {
+  /// The last known state of the topic.
+  package struct View: Sendable {
+    /// Each ends before the first open transaction. Empty if the topic does not exist.
+    package var extents: [OffsetRange] = []
+    package var settings = TopicSettings()
+    /// Grows whenever the topic may have been replaced or truncated unnoticed.
+    package var interruptions = 0
+    /// The error of the last look at the topic.
+    package var failure: LogError?
+  }
+
+  private struct State {
+    var view: Result<View, LogError>
+    var isUsed = false
+    var clients: (offsets: KafkaTopicReader, settings: KafkaAdministrator)?
+    var looks = (begun: 0, ended: 0)
+    var lastLook = MonotonicInstant(nanoseconds: 0)
+    var lastFullLook = MonotonicInstant(nanoseconds: 0)
+    var waiters: [UInt64: @Sendable () -> Void] = [:]
+    var tickets: UInt64 = 0
+  }
+
+  /// The time for which first offsets and settings are reused, and after which a pause between two looks is an interruption.
+  private static let lifetime = Duration.seconds(2)
+
+  package let name: TopicName
+  let client: KafkaClientSettings
+  private let state: LockedValue<State>
+  private let looking = AsyncMutex()
+  private let time = SystemTime()
+
+  init(_ name: TopicName, _ client: KafkaClientSettings) {
+    var client = client
+    client.properties.insert(contentsOf: KafkaLog.clientDefaults, at: 0)
+    (self.name, self.client) = (name, client)
+    state = LockedValue(State(view: .failure(.remote("the Kafka cluster has not described \(name) yet"))))
+  }
+
+  /// Throws if the cluster has never responded.
+  package func view() throws(LogError) -> View {
+    try state.withLock { state in
+      state.isUsed = true
+      return state.view
+    }.get()
+  }
+
+  /// Keeps the view current until the task is cancelled.
+  package func watch() async {
+    var backoff = Backoff(.milliseconds(20), upTo: .milliseconds(250))
+    var known: [OffsetRange]?
+    while true {
+      // The view has the error, and the projections report it.
+      if state.withLock({ $0.isUsed }), let extents = try? await refresh().extents,
+        exchange(&known, with: extents) != extents
+      {
+        backoff.reset()
+      }
+      do { try await time.sleep(for: backoff.next()) } catch { return }
+    }
+  }
+
+  /// Returns a view with the partitions and their ends as of this call or later. Concurrent calls share their requests.
+  ///
+  /// - Parameter isFull: true if the first offsets and the settings have to be as new.
+  @discardableResult
+  package func refresh(isFull: Bool = false) async throws(LogError) -> View {
+    let earlier = state.withLock { $0.looks.begun }
+    await looking.lock()
+    defer { looking.unlock() }
+    if isFull || state.withLock({ $0.looks.ended <= earlier }) {
+      state.withLock { $0.looks.begun += 1 }
+      do { record(.success(try await look(isFull: isFull))) } catch {
+        if Task.isCancelled { throw .cancelled }
+        record(
+          (error as? KafkaClientError)?.isUnknownTopic == true ? .success(View()) : .failure(failure(error)))
+      }
+    }
+    let view = try view()
+    if let failure = view.failure { throw failure }
+    return view
+  }
+
+  func failure(_ cause: any Error) -> LogError {
+    .remote("reading the Kafka cluster's topic \(name) failed: \(cause)")
+  }
+
+  private func look(isFull: Bool) async throws -> View {
+    let before = state.withLock { $0 }
+    let clients =
+      try before.clients
+      ?? (offsets: KafkaTopicReader(client, topic: name.text), settings: KafkaAdministrator(client))
+    state.withLock { $0.clients = clients }
+    let partitions = 0..<(try await clients.offsets.partitionCount())
+    guard partitions.count <= PartitionID.partitionsMaximum else {
+      throw LogError.remote("it has more than \(PartitionID.partitionsMaximum) partitions")
+    }
+    var view = (try? before.view.get()) ?? View()
+    var firsts = view.extents.map(\.first.value)
+    if isFull || view.failure != nil || firsts.count != partitions.count
+      || time.monotonic.since(before.lastFullLook) > Self.lifetime
+    {
+      view.settings.apply(kafka: try await clients.settings.settings(of: name.text).compactMapValues(\.value))
+      firsts = try await clients.offsets.offsets(at: KafkaPosition.beginning, partitions: partitions)
+      state.withLock { $0.lastFullLook = time.monotonic }
+    }
+    let ends = try await clients.offsets.offsets(at: KafkaPosition.end, partitions: partitions)
+    return View(
+      extents: zip(firsts, ends).map { OffsetRange(first: LogOffset(min($0, $1)), end: LogOffset($1)) },
+      settings: view.settings)
+  }
+
+  private func record(_ outcome: Result<View, LogError>) {
+    let waiters = state.withLock { state -> [UInt64: @Sendable () -> Void] in
+      state.looks.ended = state.looks.begun
+      guard case .success(var view) = state.view else {
+        (state.view, state.lastLook) = (outcome, time.monotonic)
+        return [:]
+      }
+      let old = view.extents
+      switch outcome {
+      case .failure(let error): view.failure = error
+      case .success(let new):
+        let pause = time.monotonic.since(exchange(&state.lastLook, with: time.monotonic))
+        if pause > Self.lifetime || new.extents.count < old.count
+          || zip(new.extents, old).contains(where: { $0.end < $1.end })
+        {
+          view.interruptions += 1
+        }
+        (view.extents, view.settings, view.failure) = (new.extents, new.settings, nil)
+      }
+      state.view = .success(view)
+      return view.extents == old ? [:] : exchange(&state.waiters, with: [:])
+    }
+    for waiter in waiters.values { waiter() }
+  }
+
+  /// Calls `function` at the next change of the offsets, or at once if a partition has another end already.
+  package func notify(from end: LogOffset, of partition: Int, _ function: @escaping @Sendable () -> Void)
+    -> UInt64
+  {
+    let ticket = state.withLock { state in
+      state.tickets += 1
+      state.waiters[state.tickets] = function
+      return state.tickets
+    }
+    if (try? view())?.extents.dropFirst(partition).first?.end != end { function() }
+    return ticket
+  }
+
+  package func cancelNotification(_ ticket: UInt64) { state.withLock { $0.waiters[ticket] = nil } }
+
+  /// For each partition, the offset of the first record at or after a time; the end if there is none.
+  package func offsets(notBefore time: Int64) async throws(LogError) -> [LogOffset] {
+    let extents = try await refresh().extents
+    do {
+      let found = try await state.withLock { $0.clients }?.offsets.offsets(
+        at: max(0, time), partitions: extents.indices)
+      return zip(found ?? [], extents).map { $0 < 0 ? $1.end : LogOffset($0) }
+    } catch {
+      throw failure(error)
+    }
+  }
+}
+
+/// One reader's places in the partitions of an external topic.
+package final class ExternalCursor {
+  private static let patience = Duration.seconds(20)
+
+  private let topic: ExternalTopic
+  private let reader: KafkaTopicReader
+  private var places: [Int: (batches: ArraySlice<RecordBatch>, end: Int64)] = [:]
+
+  package init(_ topic: ExternalTopic) throws {
+    self.topic = topic
+    reader = try KafkaTopicReader(
+      topic.client, topic: topic.name.text, partitions: max(1, try topic.view().extents.count))
+  }
+
+  /// Begins to fetch partitions. Starting them together saves a request for each.
+  package func seek(to offsets: [Int: Int64]) async throws(LogError) {
+    do { try await reader.seek(to: offsets) } catch { throw topic.failure(error) }
+    for (partition, offset) in offsets { places[partition] = ([], offset) }
+  }
+
+  /// The next batch that has records from `offsets.lowerBound` on; nil once Kafka has shown that the offsets have no further record.
+  package func batch(of partition: Int, in offsets: Range<Int64>) async throws(LogError) -> RecordBatch? {
+    if places[partition] == nil { try await seek(to: [partition: offsets.lowerBound]) }
+    let time = SystemTime()
+    let began = time.monotonic
+    while true {
+      while let batch = places[partition]?.batches.popFirst() {
+        if batch.header.nextOffset > offsets.lowerBound { return batch }
+      }
+      if places[partition]?.end ?? 0 >= offsets.upperBound { return nil }
+      if time.monotonic.since(began) > Self.patience {
+        throw topic.failure(LogError.remote("no broker has sent the records of partition \(partition)"))
+      }
+      do throws(KafkaClientError) {
+        if let (batches, end) = try await reader.next(of: partition) {
+          places[partition] = (batches[...], end)
+        } else {
+          // After a full queue, librdkafka 2.0 fetches again only with the next request, or a second later.
+          _ = try await reader.offsets(at: KafkaPosition.end, partitions: partition..<partition + 1)
+        }
+      } catch {
+        places[partition] = nil
+        if Task.isCancelled { throw .cancelled }
+        guard error.isOffsetOutOfRange,
+          let extent = try await topic.refresh(isFull: true).extents.dropFirst(partition).first,
+          extent.first.value > offsets.lowerBound
+        else { throw topic.failure(error) }
+        throw .offsetOutOfRange(
+          PartitionID(topic.name, partition), requested: LogOffset(offsets.lowerBound), first: extent.first,
+          end: extent.end)
+      }
+    }
+  }
+}
+
+extension EventLog {
+  /// Nil unless the configuration lists the topic, and the log has none of that name.
+  package func externalTopic(_ name: TopicName) -> ExternalTopic? {
+    (remote as? KafkaRecords)?.externalTopics[name].flatMap { hasTopic(name) ? nil : $0 }
+  }
+}
