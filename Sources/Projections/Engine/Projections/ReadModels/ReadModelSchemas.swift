@@ -31,6 +31,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   /// The timeout of queries that read whole tables: the server sends nothing while it sorts. A dead host is
   /// detected by TCP_USER_TIMEOUT instead.
   private static let idleTimeout = Duration.seconds(12 * 3600)
+  private static let scratchWait = Duration.seconds(30)
 
   private let connecting: LockedValue<PostgresSettings>
   private var settings: PostgresSettings { connecting.withLock { $0 } }
@@ -269,15 +270,20 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     }
   }
 
-  /// Runs `body` with a temporary schema. Only one per projection is possible; further calls fail with
-  /// `.busy`.
+  /// Runs `body` with a temporary schema. A projection has only one, which verifications share with the baselines that the node writes
+  /// by itself. So a call waits for its turn, and fails with `.busy` after `scratchWait`.
   public func withScratch<Output: Sendable>(
     of projection: ProjectionName, on loop: EventLoop, _ body: (Store) async throws(EngineError) -> Output
   ) async throws(EngineError) -> Output {
     let settings = Self.withoutTimeouts(self.settings(of: projection, "verify"))
     let name = settings.schema ?? prefix
-    let taken = try await withEngineErrors {
-      try await PostgresLock.take("scratch \(name)", settings, on: loop)
+    let taken = try await withEngineErrors { () async throws -> PostgresLock? in
+      let start = loop.time.monotonic
+      repeat {
+        if let lock = try await PostgresLock.take("scratch \(name)", settings, on: loop) { return lock }
+        try await loop.time.sleep(for: .milliseconds(250))
+      } while loop.time.monotonic.since(start) < Self.scratchWait
+      return nil
     }
     guard let lock = taken else { throw .database(.busy(target: "the schema \(name) of \(settings.target)")) }
     return try await withEngineErrors {
