@@ -39,8 +39,8 @@ public final class CallRouter: Sendable {
   }
 
   var time: any TimeSource { loops.loops[0].time }
-  var ownID: PeerID? { state.withLock { $0.host?.id } }
-  var status: ReplicationStatus? { state.withLock { $0.status } }
+  public var ownID: PeerID? { state.withLock { $0.host?.id } }
+  public var status: ReplicationStatus? { state.withLock { $0.status } }
 
   /// The leader, if this node is that leader or is in contact with it.
   public var leader: PeerID? {

@@ -38,12 +38,14 @@ package struct DeclaredFeature: NodeFeature {
   private let configuration: ProjectionsConfiguration
   private let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
   private let erasureCalls: PeerMethod<Int, ErasureProgress>
+  private let claims: ClaimCalls?
   private var settings = DeclaredSettings()
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.projections
     appends = PeerMethod("events", context.calls)
     erasureCalls = PeerMethod("erasure", context.calls)
+    claims = node.sharesTablesInCluster ? ClaimCalls(context) : nil
     settings.limits.statementTimeout = configuration.statementTimeout
     settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
     settings.stopsAtUnknownTypes = configuration.unknownTypes == .stop
@@ -57,11 +59,12 @@ package struct DeclaredFeature: NodeFeature {
     )
     try await scope.waitForLog()
     var settings = settings
+    if scope.isServing { settings.nodes = claims }
     if let transfer = try await scope.need(ProjectionsFeature.self).snapshots {
-      settings.fetchSnapshot = { revision, check in
+      settings.fetchSnapshot = { revision, isRequired, check in
         try await transfer.fetch(
           revision.name, version: revision.number, of: revision.topics, for: engine,
-          check: check)
+          isRequired: isRequired, check: check)
       }
     }
     let loop = try EventLoop.start(name: "declarations", pool: scope.loops.pool, time: scope.time)
@@ -95,6 +98,7 @@ package struct DeclaredFeature: NodeFeature {
       scope.every(.seconds(1), "declaration-folder", after: .zero, on: loop) { try await folder.scan() }
     }
     try await appends.start(scope) { request, _ in try await catalogue.append(request) }
+    try await claims?.serve(catalogue, in: log, scope)
     scope.health.state = health(of: running)
     scope.reportHealth { health(of: running) }
     return running

@@ -8,6 +8,7 @@ import DeclaredProjections
 import FilesOnCluster
 import Foundation
 import LogGateway
+import Node
 import NodeTables
 import Protobuf
 import Publishing
@@ -27,6 +28,8 @@ import Testing
       ("append", ForwardedAppend.self, ForwardedAppend.Outcome.self),
       ("awaited-stripes", String.self, Int.self),
       ("blobs", BlobDirectory.Request.self, FileOutcome<BlobDirectory.Response>.self),
+      ("claim", ProjectionClaim.self, Bool.self),
+      ("claimed-append", ClaimedAppend.self, ForwardedAppend.Outcome.self),
       ("control", ControlRequest.self, ControlResponse.self),
       ("damage", ByteBuffer.self, ByteBuffer.self),
       ("erasure", Int.self, ErasureProgress.self),

@@ -26,6 +26,14 @@ insert into accounts (id, n, digest) values (:id, 1, :v)
 on conflict (id) do update set n = accounts.n + 1, digest = (accounts.digest * 31 + :v) % 1000003;
 insert into latest (id, v) values (:id, :v) on conflict (id) do update set v = excluded.v;
 """
+DOUBLING = """
+create table t (k integer not null, pad text not null, primary key (k));
+-- @on Paid (id text, v integer)
+insert into t (k, pad) values (0, :id) on conflict (k) do nothing;
+insert into t (k, pad) select k + :v, pad from t;
+-- @on Joined (id text)
+insert into t (k, pad) select -count(*), '' from t a, t b, t c, t d, t e;
+"""
 OPEN = {"access.anonymous": "manage", "access.tokens": principals(manager={"right": "manage"})}
 
 
@@ -70,8 +78,8 @@ class Ledger:
     def lines(self, *arguments, **options):
         return [json.loads(line) for line in self.node.run(*arguments, "--json", **options).stdout.splitlines()]
 
-    def statuses(self):
-        url = f"http://127.0.0.1:{self.node.admin_port}/api/v1/projections?limit=1000"
+    def statuses(self, node=None):
+        url = f"http://127.0.0.1:{(node or self.node).admin_port}/api/v1/projections?limit=1000"
         request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token('manager')}"})
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE) as response:
             return [status for status in json.load(response)["items"] if status["projection"] == self.name]
@@ -302,18 +310,10 @@ def test_declarations_that_are_refused(node):
 
 def test_limits_stop_only_their_projection_and_skip_nothing(folder):
     settings = {"projections.statement_timeout": "200ms", "projections.size_maximum": "1 MiB"}
-    doubling = """
-create table t (k integer not null, pad text not null, primary key (k));
--- @on Paid (id text, v integer)
-insert into t (k, pad) values (0, :id) on conflict (k) do nothing;
-insert into t (k, pad) select k + :v, pad from t;
--- @on Joined (id text)
-insert into t (k, pad) select -count(*), '' from t a, t b, t c, t d, t e;
-"""
     with new_node(folder, settings | {"projections.required": ["slow"]}).start() as node:
         slow, large, other = (Ledger(node, name) for name in ("slow", "large", "other"))
         for ledger in (slow, large):
-            ledger.apply("errors skip", sql=doubling)
+            ledger.apply("errors skip", sql=DOUBLING)
         node.wait_until("readiness", node.is_ready)
         slow.pay(*(1 << n for n in range(9)))
         slow.pay(0, kind="Joined")

@@ -80,6 +80,7 @@ extension DeclaredProjection {
       }
       if let live {
         do {
+          try await shareError()
           try await sendDeadLetters(of: live, holdsLog: holdsLog, commitsAlways: isDue)
           if hasMoved {
             let size = try await live.store.change { try await $0.reader.size() }

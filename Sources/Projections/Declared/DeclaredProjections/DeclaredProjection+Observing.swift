@@ -4,25 +4,27 @@ import Log
 import Projections
 import Runtime
 
-/// With PostgreSQL, a follower in a cluster serves the tables that the leader writes.
+/// With PostgreSQL, a follower in a cluster serves the tables that another node writes.
 extension DeclaredProjection {
   /// The longest time for which a new role of the node, or progress after a long standstill, goes unnoticed.
-  private static let pauseMaximum = Duration.milliseconds(250)
+  static let pauseMaximum = Duration.milliseconds(250)
   /// The time between two looks at the whole state, which costs much more than the positions.
-  private static let stateInterval = Duration.seconds(1)
+  static let stateInterval = Duration.seconds(1)
+  static let observingBackoff = Backoff(.milliseconds(5), upTo: pauseMaximum)
 
-  /// Returns when this node may write the tables.
+  /// Returns when this node has taken over the tables as the leader.
   func observe(_ entry: DeclarationHistory.Entry) async throws {
-    var backoff = Backoff(.milliseconds(5), upTo: Self.pauseMaximum)
+    var backoff = Self.observingBackoff
     var due = context.time.monotonic
     while try await !context.engine.claimTables() {
       if context.time.monotonic >= due {
         try await observeState(of: entry)
-        due = context.time.monotonic.advanced(by: Self.stateInterval)
         update {
           $0.lifeCycle.record(.observed)
-          $0.live.failure = $0.live.tables?.state.failure
+          $0.live.failure = $0.live.tables?.state.storedFailure
         }
+        if try await applyIfAssigned() { continue }
+        due = context.time.monotonic.advanced(by: Self.stateInterval)
       }
       let watch = AppendWatch(try live?.state.revision.partitions(in: context.log) ?? [])
       guard let live, try !live.state.positions.reaches(live.state.revision.ends(in: context.log)) else {
@@ -58,5 +60,23 @@ extension DeclaredProjection {
     guard isUsable(tables.state) else { return await context.close(tables) }
     update { $0.live.tables = tables }
     await context.close(old)
+  }
+
+  /// Stores a limit or a loss that has stopped the leader, so that the followers report it too.
+  func shareError() async throws {
+    let live = state.withLock { $0.live }
+    guard context.settings.nodes != nil, let tables = live.tables else { return }
+    let text = (live.failure as? DeclaredProjectionError)?.description ?? ""
+    let stored = tables.sharedError.withLock { $0 } ?? tables.state.values[TablesState.Key.error] ?? ""
+    if text == stored { return }
+    try await tables.store.change { try $0.writer.setState(TablesState.Key.error, ByteBuffer(text)) }
+    tables.sharedError.withLock { $0 = text }
+  }
+}
+
+extension TablesState {
+  fileprivate var storedFailure: (any Error)? {
+    guard let text = values[Key.error], !text.isEmpty else { return failure }
+    return DeclaredProjectionError(text)
   }
 }

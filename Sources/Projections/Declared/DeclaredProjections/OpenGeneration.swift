@@ -23,10 +23,12 @@ final class OpenGeneration: Sendable {
 
   let generation: Generation
   let store: Store
-  /// True if this node only reads the tables, which the leader of its cluster writes.
+  /// True on a follower that shares the tables with its leader, and writes them only under a `ProjectionClaim`.
   let isObserved: Bool
   /// True once this node, as the leader, has made the change topics equal to these tables.
   let hasPublished = LockedValue(false)
+  /// The last text that `shareError` has stored.
+  let sharedError = LockedValue<String?>(nil)
   private let last: LockedValue<(commit: Commit, isOutdated: Bool)>
   private let onCommit: @Sendable () -> Void
 

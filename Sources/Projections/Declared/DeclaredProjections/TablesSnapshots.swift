@@ -9,7 +9,8 @@ import Runtime
 
 /// Adds another node's snapshot to those of this node. `check` throws if a received file is of no use.
 public typealias SnapshotFetch =
-  @Sendable (Revision, _ check: @Sendable (FilePath) async throws -> Void) async throws -> Void
+  @Sendable (Revision, _ isRequired: Bool, _ check: @Sendable (FilePath) async throws -> Void) async throws ->
+  Void
 
 /// The snapshots of a declared projection in SQLite. Each file contains its own revision and positions.
 final class TablesSnapshots: Sendable {
@@ -112,17 +113,13 @@ final class TablesSnapshots: Sendable {
     if found == nil, let fetch = context.settings.fetchSnapshot,
       isRequired || isActive && context.log.hasDropped(from: target.start, of: target)
     {
-      do {
-        try await fetch(target) { [self] path in
-          let state = try await directory.inspectSnapshot(at: path, on: context.loop.pool) {
-            try await TablesState.read(from: $0)
-          }
-          guard let state, try canContinue(state, as: target) else {
-            throw DeclaredProjectionError("its snapshot is too old")
-          }
+      try await fetch(target, isRequired) { [self] path in
+        let state = try await directory.inspectSnapshot(at: path, on: context.loop.pool) {
+          try await TablesState.read(from: $0)
         }
-      } catch  where !isRequired && !Task.isCancelled {
-        logger.info("no node has sent a snapshot, replaying from Kafka")
+        guard let state, try canContinue(state, as: target) else {
+          throw DeclaredProjectionError("its snapshot is too old")
+        }
       }
       found = try await find(checksPages: false) { try self.canContinue($0, as: target) }
     }

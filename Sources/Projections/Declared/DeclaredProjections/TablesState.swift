@@ -11,7 +11,8 @@ import Runtime
 public struct TablesState: Sendable {
   /// The names in `varve_state`.
   enum Key {
-    static let (declaration, order, loss) = ("declaration", "order", "loss")
+    static let (declaration, order, loss, claim) = ("declaration", "order", "loss", "claim")
+    static let error = "error"
     static func timeline(of topic: TopicName) -> String { "timeline.\(topic)" }
     static func landmark(of partition: PartitionID) -> String { "landmark.\(partition)" }
     static func changes(of table: String) -> String { "changes.\(table)" }
@@ -121,6 +122,11 @@ extension DatabaseError {
 }
 
 extension TableWriter {
+  /// Excludes the other writers of shared tables until the end of the transaction.
+  func lockState() throws(DatabaseError) {
+    try write("UPDATE varve_state SET name = name WHERE name = ?1", TablesState.Key.declaration)
+  }
+
   func setRevision(_ revision: Revision) throws {
     try setState(TablesState.Key.declaration, try revision.event.serializedBytes())
     try setState(TablesState.Key.reached(revision), ByteBuffer())

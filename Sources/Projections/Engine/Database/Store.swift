@@ -121,7 +121,7 @@ public final class Store: Sendable {
       try await connection.query(
         """
         SELECT pg_terminate_backend(pid)::int::bigint FROM pg_stat_activity
-        WHERE datname = current_database() AND backend_xid IS NOT NULL AND wait_event = 'ClientRead'
+        WHERE datname = current_database() AND backend_xid IS NOT NULL AND wait_event_type = 'Client'
           AND query_start < clock_timestamp() - $2::bigint * interval '1 millisecond'
           AND pid IN (SELECT unnest(pg_blocking_pids(pid)) FROM pg_stat_activity WHERE wait_event_type = 'Lock')
           AND pid IN (SELECT pid FROM pg_locks WHERE relation = $1::text::regclass AND mode = 'RowExclusiveLock')

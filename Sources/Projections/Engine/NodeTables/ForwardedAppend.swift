@@ -16,7 +16,7 @@ package struct ForwardedAppend: Codable, Sendable {
 }
 
 extension ForwardedAppend {
-  fileprivate init(_ events: [Record], to partition: PartitionID, at first: LogOffset) throws(LogError) {
+  package init(_ events: [Record], to partition: PartitionID, at first: LogOffset) throws(LogError) {
     let records = zip(first.value..., events).map {
       StoredRecord(offset: $0, timestamp: $1.timestamp ?? 0, record: $1)
     }
@@ -54,9 +54,17 @@ extension PeerMethod<ForwardedAppend, ForwardedAppend.Outcome> {
     do { sent = try await callLeader(request, isRepeatable: true) } catch {
       throw error.isCertain ? .notLeader : .remote(error.reason)
     }
-    switch sent.response {
-    case .appended: return first.advanced(by: events.count)
-    case _ where sent.isRepetition: throw .remote("the leader of the cluster has not confirmed an append")
+    do { try sent.response.requireAppended(to: partition, at: first) } catch {
+      throw sent.isRepetition ? .remote("the leader of the cluster has not confirmed an append") : error
+    }
+    return first.advanced(by: events.count)
+  }
+}
+
+extension ForwardedAppend.Outcome {
+  package func requireAppended(to partition: PartitionID, at first: LogOffset) throws(LogError) {
+    switch self {
+    case .appended: return
     case .conflict(let next): throw .conflict(partition, expectedNext: first, next: LogOffset(max(0, next)))
     case .refused(let reason): throw .notAllowed(reason)
     }

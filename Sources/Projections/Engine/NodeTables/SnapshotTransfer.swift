@@ -92,21 +92,20 @@ package final class SnapshotTransfer: Sendable {
       try isNeeded
         || engine.log.topic(projection.topic).partitions.contains(where: { !$0.remoteOffsets.isEmpty })
     else { return }
-    do {
-      try await fetch(projection.name, version: projection.version, of: [projection.topic], for: engine)
-    } catch  where !isNeeded && !Task.isCancelled {
-      logger.info(
-        "no node has sent a snapshot, replaying from Kafka", ["projection": .string(projection.name.text)])
-    }
+    try await fetch(
+      projection.name, version: projection.version, of: [projection.topic], for: engine, isRequired: isNeeded)
   }
 
   /// Adds the first snapshot of another node that passes `check`.
+  ///
+  /// - Parameter isRequired: false if Kafka has the events, so that a missing snapshot only costs time.
   package func fetch(
     _ name: ProjectionName, version: Int, of topics: [TopicName], for engine: ProjectionEngine,
-    check: (FilePath) async throws -> Void = { _ in }
+    isRequired: Bool, check: (FilePath) async throws -> Void = { _ in }
   ) async throws {
     guard let network = served.withLock({ $0?.network }) else {
-      throw ReplicationError("the node is stopping")
+      if isRequired { throw ReplicationError("the node is stopping") }
+      return
     }
     let status = network.replicator.status
     let others = status.leadership.roster.dataNodes.filter { $0.id != network.replicator.id }
@@ -134,6 +133,10 @@ package final class SnapshotTransfer: Sendable {
         try Task.checkCancellation()
         causes.append("\(node.name): \(error)")
       }
+    }
+    guard isRequired else {
+      return logger.info(
+        "no node has sent a snapshot, replaying from Kafka", ["projection": .string(name.text)])
     }
     let details = causes.isEmpty ? "" : " (\(causes.joined(separator: "; ")))"
     throw ReplicationError(

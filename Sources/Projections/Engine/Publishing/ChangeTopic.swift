@@ -60,9 +60,9 @@ public struct ChangeTopic: Sendable {
   }
 
   /// Opens the topic only to encode rows as its records have them.
-  public init(of relation: Relation, in partition: Partition) {
+  public init(of relation: Relation, by filters: [String] = [], in partition: Partition) {
     (self.relation, self.partition) = (relation, partition)
-    (keyColumns, filterColumns) = (relation.indexes(of: relation.key), [])
+    (keyColumns, filterColumns) = (relation.indexes(of: relation.key), relation.indexes(of: filters))
   }
 
   // MARK: Records
