@@ -18,6 +18,8 @@ final class KafkaTerm: @unchecked Sendable {
   }
 
   private static let heartbeatInterval = Duration.seconds(1)
+  /// The time that a barrier waits for further callers, if the last one had several. A round costs as much as a read.
+  private static let busyBarrierInterval = Duration.milliseconds(5)
   private static let invitationSeconds: Int64 = 600
 
   let writer: KafkaWriter
@@ -129,14 +131,16 @@ final class KafkaTerm: @unchecked Sendable {
   }
 
   private func sendRecords() async {
-    var heartbeat = now
+    var (heartbeat, nextBarrier) = (now, now)
     defer { end() }
     while !Task.isCancelled && !isOver {
-      if pending.isEmpty && barriers.isEmpty && now < heartbeat {
-        _ = await changed.wait(until: heartbeat)
+      let due = barriers.isEmpty ? heartbeat : nextBarrier
+      if pending.isEmpty && now < due {
+        _ = await changed.wait(until: due)
         continue
       }
       let waiters = exchange(&barriers, with: [])
+      if waiters.count > 1 { nextBarrier = now.advanced(by: Self.busyBarrierInterval) }
       do {
         if try await send(isForced: now >= heartbeat) {
           heartbeat = now.advanced(by: Self.heartbeatInterval)

@@ -28,12 +28,10 @@ package struct LogFeature: NodeFeature {
     configuration.topicDefaults = try node.defaultTopicSettings()
     if node.isOnKafka {
       configuration.sharedTopics = KafkaLogConfiguration.sharedTopics
+      if node.eventLog.kafka.cache > 0 { configuration.cacheBytes = node.eventLog.kafka.cache }
     }
     if node.isOnKafka || !node.eventLog.kafka.externalTopics.isEmpty {
       configuration.remote = KafkaRecords(node.eventLog.kafka.log(logger: context.logger("log")))
-      if node.isOnKafka && node.eventLog.kafka.cache > 0 {
-        configuration.cacheBytes = node.eventLog.kafka.cache
-      }
     }
     (reserved, scrub) = (node.reservedNames, node.eventLog.scrub)
     cluster = node.isInCluster ? ClusterDirectory(in: node.dataPath) : nil

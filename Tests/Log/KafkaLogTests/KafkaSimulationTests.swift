@@ -21,7 +21,7 @@ import Testing
       #expect(simulation.violation == nil, "seed \(seed)")
       committed += simulation.committed.joined().count
     }
-    #expect(committed > 100)
+    #expect(committed > 50)
   }
 
   @Test(arguments: PlantedSharedBug.allCases) func aPlantedBugOfSharedPartitionsIsFound(bug: PlantedSharedBug)

@@ -117,7 +117,9 @@ extension DeclaredProjection {
   func handOver(_ tables: OpenGeneration, to claim: ProjectionClaim) async throws {
     var claimed = tables.state
     let (log, order) = (context.log, claimed.revision.orderTopic)
-    if !tables.declaration.isOrderFree && (claimed.revision.start.count > 1 || !claimed.revision.externalTopics.isEmpty) {
+    if !tables.declaration.isOrderFree
+      && (claimed.revision.start.count > 1 || !claimed.revision.externalTopics.isEmpty)
+    {
       _ = try await log.topic(order, creating: TopicSettings())
     }
     // `takeBack` has to know of a write whose outcome is unknown.
