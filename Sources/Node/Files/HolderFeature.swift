@@ -41,7 +41,7 @@ struct HolderFeature: NodeFeature {
   init(_ node: NodeConfiguration, _ context: NodeContext) {
     (configuration, hasAPI) = (node.effectiveFiles, FilesAPIFeature.isEnabled(in: node))
     forwarding = PeerMethod("locate", context.calls)
-    rebuild = RebuildWait(rebuildDelay: configuration.rebuildDelay, context)
+    rebuild = RebuildWait(context)
     // Until the start, a stream ends without a response.
     context.provide(
       PeerProtocol(name: ChunkProtocol.name) { [network] in try await network.withLock({ $0 })?.accept($0) })

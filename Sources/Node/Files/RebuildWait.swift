@@ -13,19 +13,16 @@ import Runtime
 /// Keeps a node that starts with empty disks from being ready until the files can do without the next node. A rolling replacement
 /// goes by readiness, and would otherwise destroy chunks faster than the leader rebuilds them.
 ///
-/// A node that starts with its chunks does not wait. A wait that makes no progress ends, and leaves the node degraded.
+/// A node that starts with its chunks does not wait.
 final class RebuildWait: Sendable {
   /// Takes the name of a node, and returns the number of stripes for which that node has to wait.
   private let method: PeerMethod<String, Int>
-  private let patience: Duration
   /// The file exists during the wait, which therefore outlasts a restart.
   private let file: FilePath
   private let files = LocalFileSystem()
 
-  init(rebuildDelay: Duration, _ context: NodeContext) {
+  init(_ context: NodeContext) {
     method = PeerMethod("awaited-stripes", context.calls)
-    // If the former node had another name, its rebuild begins only after the delay.
-    patience = max(rebuildDelay * 2, .seconds(60))
     file = ClusterDirectory(in: context.data).path / "awaits-rebuild"
   }
 
@@ -55,7 +52,6 @@ final class RebuildWait: Sendable {
 
   private func wait(as node: String, reportingTo health: HealthComponent, _ scope: FeatureScope) async throws
   {
-    var (last, progressed) = (Int.max, scope.time.monotonic)
     let topic = try TopicName(NamespaceDomain.topicText)
     var backoff = Backoff(.milliseconds(100), upTo: .seconds(1))
     while true {
@@ -63,7 +59,6 @@ final class RebuildWait: Sendable {
       do throws(CallError) {
         let stripes = try await method.callLeader(node, isRepeatable: true).response
         if stripes == 0 { break }
-        if stripes < exchange(&last, with: stripes) { progressed = scope.time.monotonic }
         reason =
           "\(stripes.counted("stripe has", "stripes have")) to be rebuilt before another node may be replaced"
       } catch {
@@ -75,12 +70,7 @@ final class RebuildWait: Sendable {
         }
         reason = "the state of the files is not known: \(error.reason)"
       }
-      if !health.state.isReady && scope.time.monotonic.since(progressed) < patience {
-        health.state = .notReady(reason: "\(reason); see `varve cluster status`")
-      } else {
-        if !health.state.isReady { await end(scope) }
-        health.state = .degraded(reason: "the node has stopped waiting, although \(reason)")
-      }
+      health.state = .notReady(reason: "\(reason); see `varve cluster status`")
       try await scope.time.sleep(for: backoff.next())
     }
     await end(scope)
