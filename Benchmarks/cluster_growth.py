@@ -15,7 +15,7 @@ from System.clients import sync_client_peer as sync
 from System.cluster.history import TOPIC
 from System.harness import Cluster, free_port, wait
 from System.harness.postgres import Postgres
-from System.kafka.broker import KAFKA_HOME, ApacheKafka, Broker
+from System.kafka.broker import new_broker
 from System.sync.accounts import IdentityProvider
 
 SECONDS, CLIENTS, PARTITIONS = 3, 256, 4
@@ -37,7 +37,7 @@ def gateways(folder):
     with contextlib.ExitStack() as stack:
         provider = stack.enter_context(contextlib.closing(IdentityProvider()))
         provider.open()
-        broker = (ApacheKafka if KAFKA_HOME else Broker)(pathlib.Path(folder) / "kafka").start()
+        broker = new_broker(pathlib.Path(folder) / "kafka").start()
         stack.callback(broker.kill)
         postgres = stack.enter_context(Postgres(f"{folder}/postgres", initdb=[]))
         yield stack.enter_context(Cluster(folder, 0, settings, fails_over=True, brokers=[broker.address])), provider.url

@@ -4,6 +4,7 @@ import Runtime
 
 protocol FeatureEntry: Service {
   var isOnStandby: Bool { get }
+  var isOpening: Bool { get }
   func wake()
   func standBy() async throws
 }
@@ -31,6 +32,7 @@ final class FeatureService<Started: Feature>: FeatureEntry {
   private let feature: Started
   private let features: Features
   private let phase = LockedValue(Phase.starting)
+  private let isPaused = LockedValue(false)
   /// Runs both phases of the start, in a serving process.
   private let task = LockedValue<Task<Void, any Error>?>(nil)
   /// Ends when the next feature may start.
@@ -71,6 +73,8 @@ final class FeatureService<Started: Feature>: FeatureEntry {
     }
   }
 
+  var isOpening: Bool { isOnStandby && !hasStarted && !isPaused.withLock { $0 } }
+
   func wake() { wakeups.continuation.yield() }
 
   func standBy() async throws {
@@ -83,7 +87,9 @@ final class FeatureService<Started: Feature>: FeatureEntry {
   /// Lets the later features start, and waits for the next wakeup.
   private func pause() async throws {
     turn.continuation.finish()
+    isPaused.withLock { $0 = true }
     for await _ in wakeups.stream { break }
+    isPaused.withLock { $0 = false }
     try Task.checkCancellation()
   }
 

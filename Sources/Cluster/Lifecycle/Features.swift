@@ -88,6 +88,9 @@ package final class Features: Sendable {
     try await entry.standBy()
   }
 
+  /// A feature that has waited for the other nodes, and is now going on with its start.
+  package var firstOpening: String? { entries.withLock { $0 }.first(where: \.isOpening)?.name }
+
   /// Lets the features that wait try again at once.
   package func wakeWaiting() {
     for entry in entries.withLock({ $0 }) { entry.wake() }

@@ -42,14 +42,20 @@ struct LeaderFeature: NodeFeature {
     scope.run { for await _ in replicator.statuses { features.wakeWaiting() } }
     scope.run {
       var lastServed: MonotonicInstant?
+      var lastObstacle = time.monotonic
       while !scope.isStopping {
         let now = time.monotonic
         // A follower without tables of its own can serve its clients only as well as the leader does.
         let tablesFailure = fitness?.leaderTablesFailure.map { "the leader's tables are not ready: \($0)" }
         if let obstacle = Self.obstacle(replicator.status, features, tablesFailure) {
+          lastObstacle = now
           if lastServed.map({ now.since($0) >= Self.patience }) ?? true {
             scope.health.state = .notReady(reason: obstacle)
           }
+        } else if lastServed == nil, now.since(lastObstacle) < Self.patience, let name = features.firstOpening
+        {
+          // A port is closed for a moment when its server takes it from the relay.
+          scope.health.state = .notReady(reason: "starting \(name)")
         } else {
           (lastServed, scope.health.state) = (now, .ready)
         }
