@@ -14,7 +14,7 @@ from ..harness import Cluster, free_port, wait
 from ..harness.cluster import secret_of
 from ..harness.postgres import Postgres
 from ..harness.s3 import S3
-from ..kafka.broker import Broker
+from ..kafka.broker import new_broker
 from ..sync.accounts import IdentityProvider
 from .applications import Pusher
 from .files import credentials
@@ -103,7 +103,7 @@ def cluster(folder):
     provider = IdentityProvider()
     provider.open()
     with (
-        Broker(folder / "kafka").start() as broker,
+        new_broker(folder / "kafka").start() as broker,
         Postgres(folder / "postgres") as postgres,
         Gateways(folder, broker, postgres, provider.url) as gateways,
     ):

@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 
 from .node import Node
-from .ports import free_port, free_ports
+from .ports import free_ports
 from .process import ROOT
 from .waiting import wait
 from .web import get_from_socket

@@ -88,6 +88,12 @@ class ApacheKafka(Clients):
         self.file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         run([*self.JAVA, "kafka.tools.StorageTool", "format", "-t", "dGhlLXRlc3RzLWJyb2tlcg", "-c", self.file])
 
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        self.kill()
+
     def start(self):
         self.process = Process([*self.JAVA, "kafka.Kafka", self.file], self.log)
         self.process.wait_until("the broker", lambda: "broker 1 at" in run(["kcat", "-Lb", self.address], code=None).stdout)

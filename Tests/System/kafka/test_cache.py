@@ -14,7 +14,7 @@ from ..cluster.test_services import succeed, values
 from ..faults.sweep_grpc import Log
 from ..harness import Node, free_port, run, wait
 from ..harness.web import get_from_socket
-from .broker import Broker
+from .broker import new_broker
 from .test_engine import BAD_DATA, command, delete_in_kafka, in_kafka, node_of, start
 
 COUNTER = """-- @from orders
@@ -26,7 +26,7 @@ insert into {0} values (:id);
 
 @pytest.fixture
 def kafka(folder):
-    return Broker(folder / "kafka").start()
+    return new_broker(folder / "kafka").start()
 
 
 def cached(kafka, folder, name, cache="32KiB"):

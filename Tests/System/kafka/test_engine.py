@@ -25,7 +25,7 @@ from ..harness.ports import free_ports
 from ..harness.postgres import Postgres
 from ..sync.accounts import IdentityProvider
 from ..tables.test_erasing import BANK, KEY, apply, await_balances, erase, pay
-from .broker import Broker, new_broker, strict_broker
+from .broker import new_broker, strict_broker
 
 ON_KAFKA = {"event_log.engine": "kafka"}
 BAD_DATA, CONFIGURATION_ERROR = 65, 78

@@ -9,7 +9,7 @@ from ..harness import PATIENCE, Cluster, free_port, wait
 from ..harness.postgres import Postgres
 from ..tables.http_client import fetch
 from ..tables.test_declared import OPEN, Ledger
-from .broker import KAFKA_HOME, ApacheKafka, Broker
+from .broker import new_broker
 from .test_engine import BAD_DATA, CONFIGURATION_ERROR, command, node_of, start
 
 EXTERNAL, LOSS = "event_log.kafka.external_topics", ["--accept-loss"]
@@ -17,7 +17,7 @@ EXTERNAL, LOSS = "event_log.kafka.external_topics", ["--accept-loss"]
 
 @pytest.fixture(scope="module")
 def kafka(module_folder):
-    return (ApacheKafka if KAFKA_HOME else Broker)(module_folder / "kafka").start()
+    return new_broker(module_folder / "kafka").start()
 
 
 @pytest.mark.parametrize("store", [pytest.param("sqlite", marks=pytest.mark.long), "postgres"])
