@@ -71,6 +71,15 @@ def test_all_nodes_have_the_same_rows_through_a_failover(request, folder, kafka,
         expected = rows(follower)
         follower.run("replay", "--projection", name)
         assert rows(follower) == expected == rows(follower, _as_of=f"{name}-0@203,{name}-1@8,own-0@1", _wait="30s")
+
+        if store == "postgres":
+            # These tables cannot be rebuilt, and a follower must not go on calling them healthy.
+            ledger.node = leader.launch()
+            rows(leader)
+            ledger.administer(AdminClient.delete_records, TopicPartition(name, 0, 2))
+            schemas = "select string_agg(nspname, ',') from pg_namespace where nspname like 'varve%'"
+            wait("the loss", lambda: [server.query(f"drop schema {server.query(schemas)} cascade")], ignoring=AssertionError)
+            ledger.stopped("has lost the tables")
     assert kafka.own_settings(name) == before
     assert f"{store}.{name}" not in producer.list_topics(timeout=PATIENCE).topics
 

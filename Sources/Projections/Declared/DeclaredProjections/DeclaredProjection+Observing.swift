@@ -12,16 +12,21 @@ extension DeclaredProjection {
   static let stateInterval = Duration.seconds(1)
   static let observingBackoff = Backoff(.milliseconds(5), upTo: pauseMaximum)
 
+  private static let lostTables = DeclaredProjectionError(
+    "the database has lost the tables or their newest rows",
+    hint: "`varve projections list` on the leader shows whether they are being rebuilt")
+
   /// Returns when this node has taken over the tables as the leader.
   func observe(_ entry: DeclarationHistory.Entry) async throws {
     var backoff = Self.observingBackoff
-    var due = context.time.monotonic
+    var (due, misses) = (context.time.monotonic, 0)
     while try await !context.engine.claimTables() {
       if context.time.monotonic >= due {
-        try await observeState(of: entry)
+        // A single miss may be a drop that has yet to arrive in this node's log.
+        misses = try await observeState(of: entry) ? 0 : misses + 1
         update {
           $0.lifeCycle.record(.observed)
-          $0.live.failure = $0.live.tables?.state.storedFailure
+          $0.live.failure = misses > 1 ? Self.lostTables : $0.live.tables?.state.storedFailure
         }
         if try await applyIfAssigned() { continue }
         due = context.time.monotonic.advanced(by: Self.stateInterval)
@@ -38,9 +43,17 @@ extension DeclaredProjection {
     }
   }
 
-  private func observeState(of entry: DeclarationHistory.Entry) async throws {
-    guard let generation = try await context.models.current(of: name) else { return }
+  /// Returns false if the database lacks what this node has seen there.
+  private func observeState(of entry: DeclarationHistory.Entry) async throws -> Bool {
+    guard let generation = try await context.models.current(of: name) else { return live == nil }
     let old = live
+    let seen = old?.state
+    func isSetBack(_ new: TablesState) -> Bool {
+      seen.map {
+        new.revision.number < $0.revision.number
+          || new.revision == $0.revision && !new.positions.reaches($0.positions)
+      } ?? false
+    }
     func isUsable(_ new: TablesState) -> Bool {
       // The tables may belong to a dropped projection of the same name, or to a revision that has yet to arrive in this node's log.
       guard entry.revisions.contains(new.revision) else { return false }
@@ -51,15 +64,19 @@ extension DeclaredProjection {
     if let old, old.generation == generation {
       let new = try await old.store.state()
       if isUsable(new) { try old.recordCommit(new) }
-      return
+      return !isSetBack(new)
     }
     let tables = try await OpenGeneration(generation, creating: nil, isObserved: true, context) {
       [weak self] in
       self?.update()
     }
-    guard isUsable(tables.state) else { return await context.close(tables) }
+    guard isUsable(tables.state) else {
+      await context.close(tables)
+      return !isSetBack(tables.state)
+    }
     update { $0.live.tables = tables }
     await context.close(old)
+    return true
   }
 
   /// Stores a limit or a loss that has stopped the leader, so that the followers report it too.

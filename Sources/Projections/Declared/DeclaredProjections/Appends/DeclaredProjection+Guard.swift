@@ -70,6 +70,10 @@ extension DeclarationRegistry {
       if context.isWrittenByNode(name) {
         throw AppendRequest.Refusal(.invalid, "only the node appends to the topic \(name)")
       }
+      if context.log.externalTopic(name) != nil {
+        throw AppendRequest.Refusal(
+          .invalid, "the topic \(name) belongs to another program; produce the events in Kafka")
+      }
       guard let projection = ProjectionName(request.projection).flatMap({ self[$0] }) else { return nil }
       let (failure, salt) = projection.state.withLock { ($0.live.failure, $0.entry.latest.event.receiptSalt) }
       if failure is ProjectionFailure || failure is DeclaredProjectionError {
