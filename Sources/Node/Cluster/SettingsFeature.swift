@@ -36,8 +36,9 @@ package struct SettingsFeature: NodeFeature {
     let topology = PartitionID(try TopicName(TopologyDomain.topicText), 0)
     let isJoining =
       try node.isInCluster && !LocalFileSystem().exists(node.logDirectories.log / topology.directoryName)
-    keys = SharedSettings("configuration", isJoining: isJoining, context)
-    declarations = SharedSettings("declarations", isJoining: isJoining, context)
+    keys = SharedSettings("configuration", isJoining: isJoining, isReplaceable: node.isReplaceable, context)
+    declarations = SharedSettings(
+      "declarations", isJoining: isJoining, isReplaceable: node.isReplaceable, context)
   }
 
   package func start(_ scope: FeatureScope) async throws -> Running {

@@ -54,6 +54,18 @@ package struct SettingsState: Codable, Equatable, Sendable {
     return next
   }
 
+  /// Puts the values of a report in force that all members have. Gateways are replaced instead of edited, so only that shows a change.
+  package func adoptingAgreement(with report: SettingsReport, members: Set<String>, refused: Set<String> = [])
+    -> Self
+  {
+    var next = self
+    for key in differences(of: report) where !refused.contains(key) {
+      let isAgreed = members.allSatisfy { reported[$0] != nil && reported[$0]?[key] == report.values[key] }
+      if isAgreed { next.inForce[key] = report.values[key] }
+    }
+    return next
+  }
+
   /// The value of a credential that one node has removed while other nodes still have the credential.
   package static let withdrawn = ""
   /// The number of withdrawn credentials that are remembered although no member has them, since a node with old files may join.

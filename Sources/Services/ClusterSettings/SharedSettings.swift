@@ -57,16 +57,18 @@ package final class SharedSettings: Sendable {
   }
 
   private let group: String
-  private let hasCredentials: Bool
+  private let hasCredentials, isReplaceable: Bool
   private let method: PeerMethod<SettingsReport, Response>
   private let logger: Logger
   private let state: LockedValue<State>
   private let (reporting, deciding) = (AsyncMutex(), AsyncMutex())
 
   /// - Parameter isJoining: true if the node starts without a copy of the log.
-  package init(_ group: String, isJoining: Bool = false, hasCredentials: Bool = false, _ context: NodeContext)
-  {
-    (self.group, self.hasCredentials) = (group, hasCredentials)
+  package init(
+    _ group: String, isJoining: Bool = false, isReplaceable: Bool = false, hasCredentials: Bool = false,
+    _ context: NodeContext
+  ) {
+    (self.group, self.hasCredentials, self.isReplaceable) = (group, hasCredentials, isReplaceable)
     method = PeerMethod("settings/\(group)", context.calls)
     logger = context.logger("node")
     state = LockedValue(State(isJoining: isJoining))
@@ -183,9 +185,10 @@ package final class SharedSettings: Sendable {
     defer { deciding.unlock() }
     let (before, members) = (try await read().state, members)
     func outcome(refused: Set<String>) -> SettingsState {
-      hasCredentials
-        ? before.after(credentials: report, members: members)
-        : before.after(report, members: members, refused: refused)
+      if hasCredentials { return before.after(credentials: report, members: members) }
+      let edited = before.after(report, members: members, refused: refused)
+      return isReplaceable
+        ? edited.adoptingAgreement(with: report, members: members, refused: refused) : edited
     }
     let proposed = outcome(refused: []).inForce
     let changed = proposed.filter { before.inForce[$0.key] != $0.value }

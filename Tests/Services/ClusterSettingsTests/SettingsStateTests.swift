@@ -2,6 +2,15 @@ import ClusterSettings
 import Testing
 
 struct SettingsStateTests {
+  @Test(arguments: [(["old", "new"], "1"), (["new", "silent"], "1"), (["new"], nil)])
+  func gatewaysChangeASettingOnlyIfAllAgree(_ members: Set<String>, _ expected: String?) {
+    let (old, new) = (
+      SettingsReport(node: "old", values: ["key": "1"]), SettingsReport(node: "new", values: [:])
+    )
+    let state = SettingsState().after(old, members: ["old"]).after(new, members: members)
+    #expect(state.adoptingAgreement(with: new, members: members).inForce["key"] == expected)
+  }
+
   /// A step `a=1` is a report of node a, and `a=` is one without the setting. `+` marks a joining node, `?` a partial report, and `!` a
   /// refusal. `-a` removes the node from the cluster, and `#` loses the record. A single node has no letter.
   @Test(arguments: [

@@ -132,11 +132,14 @@ def test_gateways_come_and_go_and_are_all_replaced_without_a_loss(folder, cluste
         history.wait_for_writes()
         cluster.destroy(further)
         cluster.secret.write_text(f"{NEW_SECRET}\n{OLD_SECRET}\n")
+        for node in nodes:
+            node.settings["topics"] = {TOPIC: {}, "later": {}}
         for node in two:
             cluster.destroy([node])
             go_on_with([node])
             assert keys(node) == first_keys
         cluster.wait_for_roster(two)
+        wait("the settings of the new gateways", lambda: "later" in two[0].run("log", "topic", "list", code=None).stdout)
 
         on_leader(cluster, "cluster", "replace-keys")
         wait("the new keys", lambda: keys(two[0]) == keys(two[1]) != first_keys)

@@ -67,6 +67,11 @@ package struct KafkaEnrollment: Sendable {
 
   private func requireNoOwnEvents() throws {
     guard try !current.exists, try current.hasPartitions() else { return }
+    guard try files.exists(current.log / PartitionID(.metadata, 0).directoryName) else {
+      throw CommandFailure(
+        .data, "the data directory has only a part of a log, and belongs to no cluster",
+        hint: "if the node has run on Kafka before, empty \(current.data); Kafka has all its records")
+    }
     let log = try LogDirectory(path: current.log, files: files)
     for topic in try log.topics() {
       for id in topic.partitions where try log.partition(id, of: topic).extent().end > .zero {

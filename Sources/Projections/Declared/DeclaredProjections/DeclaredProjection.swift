@@ -452,7 +452,7 @@ public final class DeclaredProjection: Sendable {
   private func openBuild(of target: Revision) async throws -> OpenGeneration {
     var begun = state.withLock { $0.build.tables }
     // An emptied database lacks the tables of the last attempt. Opening them again creates them, or reports the error.
-if let store = begun?.store, store.isShared, (try? await store.state()) == nil {
+    if let store = begun?.store, store.isShared, (try? await store.state()) == nil {
       begun = nil
     }
     if begun?.state.revision != target {
