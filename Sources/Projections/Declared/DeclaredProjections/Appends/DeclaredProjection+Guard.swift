@@ -1,6 +1,7 @@
 import Core
 import Declarations
 import EventFields
+import KafkaLog
 import Log
 import Projections
 public import Publishing
