@@ -25,7 +25,8 @@ final class SharedSimulation {
   /// A step that waits until a process has copied `varve.leader` up to an offset.
   private typealias Step = (end: Int64, run: () throws -> Void)
 
-  private final class Process {
+  /// The state of a process, which ends with it.
+  private final class Memory {
     var (position, heartbeatEnd): (Int64, Int64) = (0, 0)
     var hasReadLeaderTopic = false
     var bounds: [Int: PartitionBounds] = [:]
@@ -42,7 +43,7 @@ final class SharedSimulation {
   private(set) var violation: String?
   private(set) var committed: [[Record]] = [[], []]
   private let kafka = SimulatedKafka(partitions: 3)
-  private var processes = [Process(), Process(), Process()]
+  private var processes = [Memory(), Memory(), Memory()]
   private var disks = [[[Record]]](repeating: [[], []], count: 3)
   private let ids: [PartitionID]
   private let bug: PlantedSharedBug?
@@ -64,7 +65,7 @@ final class SharedSimulation {
   private func step(_ node: Int) throws {
     do {
       switch number(below: 400) {
-      case 0: processes[node] = Process()
+      case 0: processes[node] = Memory()
       case 1...2: try campaign(node)
       // A leader suspects an open transaction.
       case 3...4: _ = kafka.fence(id: 1 + number(below: 2))
@@ -83,7 +84,7 @@ final class SharedSimulation {
       default: try follow(node)
       }
     } catch is SimulatedKafka.Fenced {
-      processes[node] = Process()
+      processes[node] = Memory()
     }
   }
 
