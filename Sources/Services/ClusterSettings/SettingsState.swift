@@ -22,6 +22,8 @@ package struct SettingsState: Codable, Equatable, Sendable {
   package private(set) var inForce: [String: String] = [:]
   /// The last values of each node, by its ID.
   private var reported: [String: [String: String]] = [:]
+  /// The keys for which each node has come with another value than the cluster's, and which nobody has edited since.
+  private var proposed: [String: [String]] = [:]
   /// True once there have been settings, so that no further node counts as the first.
   private var hasBegun = false
 
@@ -43,24 +45,29 @@ package struct SettingsState: Codable, Equatable, Sendable {
     if !hasBegun && report.values.isEmpty { return self }
     var next = self
     next.reported = reported.filter { members.contains($0.key) }
+    next.proposed = proposed.filter { members.contains($0.key) }
+    if reported[report.node] == nil { next.proposed[report.node] = differences(of: report) }
     next.hasBegun = true
     // A single node that founds a cluster reports first, and for the first time under an ID.
     let asFounder = report.node.isEmpty || !hasBegun ? inForce : reported[""]
     var last = reported[report.node] ?? (report.isJoining ? nil : asFounder) ?? report.values
     for key in Self.keys(of: report, differingFrom: last) where !refused.contains(key) {
       (last[key], next.inForce[key]) = (report.values[key], report.values[key])
+      next.proposed = next.proposed.mapValues { $0.filter { $0 != key } }
     }
     next.reported[report.node] = last
     return next
   }
 
-  /// Puts the values of a report in force that all members have. Gateways are replaced instead of edited, so only that shows a change.
+  /// Puts the values of a report in force with which all members have come. Gateways are replaced instead of edited, so only that shows a change.
   package func adoptingAgreement(with report: SettingsReport, members: Set<String>, refused: Set<String> = [])
     -> Self
   {
     var next = self
     for key in differences(of: report) where !refused.contains(key) {
-      let isAgreed = members.allSatisfy { reported[$0] != nil && reported[$0]?[key] == report.values[key] }
+      let isAgreed = members.allSatisfy {
+        proposed[$0]?.contains(key) == true && reported[$0]?[key] == report.values[key]
+      }
       if isAgreed { next.inForce[key] = report.values[key] }
     }
     return next

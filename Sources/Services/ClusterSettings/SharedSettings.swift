@@ -13,6 +13,8 @@ import Runtime
 package final class SharedSettings: Sendable {
   package static let topicText = "varve.settings"
   private static let recordBytesMaximum = 16 << 20
+  /// A gateway leaves the roster a moment before its replacement enters, and the others must not agree on a value meanwhile.
+  private static let replacementTime = Duration.seconds(15)
 
   package struct Change: Sendable {
     /// The settings that get a new value, and all settings after the change.
@@ -52,6 +54,7 @@ package final class SharedSettings: Sendable {
     var stored = SettingsState()
     var storedEnd: LogOffset?
     var answered: Occasion?
+    var lastListed: [String: MonotonicInstant] = [:]
     var response = Response()
     var failure: String?
   }
@@ -60,6 +63,7 @@ package final class SharedSettings: Sendable {
   private let hasCredentials, isReplaceable: Bool
   private let method: PeerMethod<SettingsReport, Response>
   private let logger: Logger
+  private let time: any TimeSource
   private let state: LockedValue<State>
   private let (reporting, deciding) = (AsyncMutex(), AsyncMutex())
 
@@ -70,7 +74,7 @@ package final class SharedSettings: Sendable {
   ) {
     (self.group, self.hasCredentials, self.isReplaceable) = (group, hasCredentials, isReplaceable)
     method = PeerMethod("settings/\(group)", context.calls)
-    logger = context.logger("node")
+    (logger, time) = (context.logger("node"), context.time)
     state = LockedValue(State(isJoining: isJoining))
   }
 
@@ -112,7 +116,15 @@ package final class SharedSettings: Sendable {
     state.withLock { $0.features }?.clusterStatus?.leadership.roster.dataNodes
   }
 
-  private var members: Set<String> { Set(nodes?.map(\.id.description) ?? [state.withLock { $0.node }]) }
+  private var members: Set<String> {
+    let (listed, now) = (nodes?.map(\.id.description) ?? [state.withLock { $0.node }], time.monotonic)
+    guard isReplaceable else { return Set(listed) }
+    return state.withLock { state in
+      for node in listed { state.lastListed[node] = now }
+      state.lastListed = state.lastListed.filter { now.since($0.value) < Self.replacementTime }
+      return Set(state.lastListed.keys)
+    }
+  }
 
   private func read() async throws -> (state: SettingsState, end: LogOffset?) {
     let topic = try TopicName(Self.topicText)

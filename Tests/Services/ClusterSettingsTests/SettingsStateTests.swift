@@ -11,6 +11,13 @@ struct SettingsStateTests {
     #expect(state.adoptingAgreement(with: new, members: members).inForce["key"] == expected)
   }
 
+  @Test func theGatewaysThatRemainDoNotUndoAnEdit() {
+    let reports = [("a", "1"), ("b", "1"), ("b", "2")].map { SettingsReport(node: $0, values: ["key": $1]) }
+    let state = reports.reduce(SettingsState()) { $0.after($1, members: ["a", "b"]) }.after(
+      reports[0], members: ["a"])
+    #expect(state.adoptingAgreement(with: reports[0], members: ["a"]).inForce["key"] == "2")
+  }
+
   /// A step `a=1` is a report of node a, and `a=` is one without the setting. `+` marks a joining node, `?` a partial report, and `!` a
   /// refusal. `-a` removes the node from the cluster, and `#` loses the record. A single node has no letter.
   @Test(arguments: [
