@@ -3,7 +3,8 @@ import Testing
 
 struct SettingsStateTests {
   @Test(arguments: [(["old", "new"], "1"), (["new", "silent"], "1"), (["new"], nil)])
-  func gatewaysChangeASettingOnlyIfAllAgree(_ members: Set<String>, _ expected: String?) {
+  func gatewaysChangeASettingOnlyIfAllAgree(_ nodes: [String], _ expected: String?) {
+    let members = Set(nodes)
     let (old, new) = (
       SettingsReport(node: "old", values: ["key": "1"]), SettingsReport(node: "new", values: [:])
     )
