@@ -194,12 +194,14 @@ private struct Leader {
     #expect(silent.next() == .stepDown(reason, after: 4000))
     #expect(busy.next(busy: 1) == .stepDown(reason, after: 34_900))
 
-    var cut = Leader(nodes: 3)
-    cut.disconnect(1)
-    #expect(cut.next() == .propose([0, 2], after: 0))
-    cut.respond(.unknown)
-    #expect(cut.next() == .propose([0, 2], after: 0))
-    #expect(cut.next() == .stepDown("B \(blocked) while etcd has no quorum", after: 4000))
+    for (absent, patience) in [([1], 12_000), ([1, 2], 4000)] {
+      var cut = Leader(nodes: 3)
+      for node in absent { cut.disconnect(node) }
+      #expect(cut.next() == .propose([0, 2], after: 0))
+      cut.respond(.unknown)
+      #expect(cut.next() == .propose([0, 2], after: 0))
+      #expect(cut.next() == .stepDown("B \(blocked) while etcd has no quorum", after: patience))
+    }
   }
 
   @Test func aLeaderThatIsNotActiveWaitsForAsLongAsItReachesEtcd() {

@@ -263,10 +263,12 @@ def test_a_removed_node_gets_nowhere_with_its_files(folder):
 
 
 def test_a_member_that_has_missed_a_removal_learns_of_it_before_it_opens_its_ports(folder):
-    cluster = Cluster(folder, 3, fails_over=True).start()
+    cluster = Cluster(folder, 3).start()
     away, removed = cluster.followers()[0], cluster.new_node()
     cluster.join(removed)
-    wait("its access", lambda: etcd_connections(removed, [away]))
+    # Each member restarts for the new node, and etcd needs the other two as soon as one is stopped.
+    for node in cluster.running:
+        wait("its access", lambda node=node: etcd_connections(removed, [node]))
     away.stop()
     assert f"{away.name} has not confirmed" in cluster.leader().run("cluster", "node", "remove", removed.name).stderr
     # A token needs the quorum of etcd.

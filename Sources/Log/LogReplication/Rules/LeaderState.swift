@@ -275,8 +275,14 @@ public struct LeaderState: Sendable {
   /// has no such requests. It waits for a replacement to catch up, as long as it can reach etcd to record that.
   private func blockage(_ now: MonotonicInstant) -> String? {
     guard isActive || now.since(lastStoreContact) >= timing.blockage else { return nil }
-    let silent = counted.compactMap { followers[$0] }.filter { now.since($0.lastHeard) >= timing.blockage }
-    guard let name = silent.map({ roster.name(of: $0.node) }).min() else { return nil }
+    func silent(for time: Duration) -> [Follower] {
+      counted.compactMap { followers[$0] }.filter { now.since($0.lastHeard) >= time }
+    }
+    // A leader that hears a majority is not cut off, so no other node would serve its clients. The members of etcd may only be
+    // restarting, as they do after each join.
+    let hearsMajority = silent(for: timing.blockage / 2).count * 2 < counted.count
+    let patience = hearsMajority ? timing.blockage * 3 : timing.blockage
+    guard let name = silent(for: patience).map({ roster.name(of: $0.node) }).min() else { return nil }
     return "\(name) does not respond, and cannot be removed from the in-sync set "
       + (failures > 0 ? "while etcd has no quorum" : "because no other node can take its place")
   }

@@ -195,7 +195,8 @@ public struct ReplicationTiming: Hashable, Sendable {
   public var stagger = Duration.milliseconds(200)
   /// A member that takes longer to acknowledge is removed from the set.
   public var acknowledgement = Duration.seconds(1)
-  /// A leader steps down when a member that it cannot remove has been silent for this long.
+  /// A leader steps down when a member that it cannot remove has been silent for this long, or three times as long if most
+  /// members respond.
   public var blockage = Duration.seconds(4)
   /// A leader stops sending when its own disk has hung for this long, so that another member takes over.
   public var diskStall = Duration.seconds(5)
