@@ -106,6 +106,11 @@ public struct Accounts: Domain {
     }
   }
 
+  /// Transfers from other accounts change an account's balance, but not whether the account exists.
+  public func dependsOnKeyAlone(_ command: AccountCommand) -> Bool {
+    if case .open = command { true } else { false }
+  }
+
   /// Refuses transfers that exceed the balance.
   public func decide(
     _ command: AccountCommand, in context: DecisionContext, reading tables: TableReader

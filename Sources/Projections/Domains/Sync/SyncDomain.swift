@@ -48,6 +48,15 @@ public struct SyncDomain: Domain {
     return EventKey.isOfSpace(key) ? KeyPartitioning.index(of: key, partitions: count) : 0
   }
 
+  /// The hourly limit on new members counts those of all spaces.
+  public func dependsOnKeyAlone(_ command: SyncCommand) -> Bool {
+    switch command {
+    case .change(_, .appendMember, _): false
+    case .change: true
+    default: false
+    }
+  }
+
   public func decide(
     _ command: SyncCommand, in context: DecisionContext, reading tables: TableReader
   ) async throws(DatabaseError) -> Decision<SyncDomain> {

@@ -18,6 +18,12 @@ extension CommandProcessor {
     var isPostponed: Bool { if case .postponed = self { true } else { false } }
   }
 
+  /// The result of reading the tables for a command, before anything is written.
+  enum Verdict {
+    case decided(Decision<Decider>)
+    case repeated(EngineTables.StoredReply)
+  }
+
   /// A batch of decided commands, whose events may not be durable yet.
   struct DecidedBatch {
     var records: [Record] = []
@@ -203,10 +209,10 @@ extension CommandProcessor {
         if decided.records.isEmpty { return }
         if let overlapping = self.overlapping {
           batch = try await self.begin(decided, in: overlapping)
+          decided.isAppended = true
         } else {
-          decided.next = try await self.append(decided)
+          try await self.append(&decided, decidingEarlyOn: tables.reader)
         }
-        decided.isAppended = true
         do throws(DatabaseError) {
           try EngineTables.setPosition(self.partition.id, decided.next, tables.writer)
         } catch {
@@ -274,6 +280,8 @@ extension CommandProcessor {
   ) async throws(DatabaseError) {
     let position = try await follower.value.lockPosition(in: tables)
     batch.next = position
+    let hasEarlyVerdicts = commands.contains { pending($0).early != nil }
+    var keys: Set<ByteBuffer> = []
     for (index, command) in commands.enumerated() {
       // Lets replies of batches synced meanwhile go out.
       if index % Self.commandsPerYield == Self.commandsPerYield - 1, isBatchSynced {
@@ -285,15 +293,19 @@ extension CommandProcessor {
         pending.outcome = .postponed
         continue
       }
-      if let id = pending.id, let earlier = try await EngineTables.storedReply(id, tables.reader) {
-        pending.outcome = try repeated(earlier)
-        continue
-      }
       let now = max(time.wall.milliseconds, batch.newestTime)
-      let context = DecisionContext(now: now, lastLoss: lastLoss(), random: random)
-      switch try await domain.decide(pending.command, in: context, reading: tables.reader) {
-      case .refused(let refusal): pending.outcome = .refused(.refused(refusal))
-      case .accepted(let newEvents, let reply):
+      let verdict =
+        if hasEarlyVerdicts, keys.insert(pending.key).inserted, let early = pending.early,
+          early.position == position
+        {
+          early.verdict
+        } else {
+          try await verdict(on: pending, at: now, tables.reader)
+        }
+      switch verdict {
+      case .repeated(let earlier): pending.outcome = try repeated(earlier)
+      case .decided(.refused(let refusal)): pending.outcome = .refused(.refused(refusal))
+      case .decided(.accepted(let newEvents, let reply)):
         try take(newEvents, reply, of: pending, at: now, into: &batch, tables.writer)
         try await tables.flushIfFull()
       }
@@ -303,8 +315,18 @@ extension CommandProcessor {
       "events were applied at the offsets of their records")
   }
 
+  func verdict(on pending: Pending, at now: Int64, _ tables: TableReader) async throws(DatabaseError)
+    -> Verdict
+  {
+    if let id = pending.id, let earlier = try await EngineTables.storedReply(id, tables) {
+      return .repeated(earlier)
+    }
+    let context = DecisionContext(now: now, lastLoss: lastLoss(), random: random)
+    return .decided(try await domain.decide(pending.command, in: context, reading: tables))
+  }
+
   /// The number of commands between two checks for a synced batch.
-  private static var commandsPerYield: Int { 8 }
+  static var commandsPerYield: Int { 8 }
 
   private func repeated(_ earlier: EngineTables.StoredReply) throws(DatabaseError) -> Outcome {
     do throws(ProtobufError) {
@@ -356,13 +378,4 @@ extension CommandProcessor {
     pending.outcome = .accepted(reply, next: batch.next, isRepeated: false)
   }
 
-  /// Returns the position after the events.
-  private func append(_ batch: DecidedBatch) async throws(EngineError) -> Int64 {
-    let first = LogOffset(batch.next - Int64(batch.records.count))
-    do throws(LogError) {
-      return try await partition.append(batch.records, at: first).value
-    } catch {
-      throw .log(error)
-    }
-  }
 }

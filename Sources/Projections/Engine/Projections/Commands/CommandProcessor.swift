@@ -18,6 +18,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     var outcome = Outcome.postponed
     /// True if a batch in flight sends the reply.
     var isInFlight = false
+    /// The verdict from the time in the queue, with the position of the tables on which the verdict rests.
+    var early: (verdict: Verdict, position: Int64)?
 
     init(
       _ command: Decider.Command, id: ByteBuffer?, key: ByteBuffer, since: MonotonicInstant,
@@ -46,6 +48,10 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     var commandQueue: CommandQueue<PendingCommand>
     /// Resumes the processor when it waits for commands.
     var idle: Waiter<Void>?
+    /// The queued commands that may be decided early, and have not been yet.
+    var earlyCommands: ArraySlice<PendingCommand> = []
+    /// Resumes the task that waits for such commands.
+    var earlyIdle: Waiter<Void>?
     /// The running delay before a retry.
     var pause: Task<Void, Never>?
     /// The error with which commands are rejected; nil while they are accepted.
@@ -120,6 +126,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       throw .unavailable(.log(.notLeader), isCertain: true)
     }
     let key = domain.key(of: command)
+    let isEarly = overlapping == nil && domain.dependsOnKeyAlone(command)
     let answer: CommandResult = await suspend { waiter in
       let pending = Pending(command, id: id, key: key, since: time.monotonic, waiter: waiter)
       let (refusal, idle) = state.withLock { state -> (Failure?, Waiter<Void>?) in
@@ -127,8 +134,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
         if case .full(let ofKey, let maximum) = state.commandQueue.add(pending, key: key) {
           return (.overloaded(ofKey: ofKey, maximum: maximum), nil)
         }
-        defer { state.idle = nil }
-        return (nil, state.idle)
+        if isEarly { state.earlyCommands.append(pending) }
+        return (nil, state.idle.take() ?? (isEarly ? state.earlyIdle.take() : nil))
       }
       if let refusal { waiter.resume(returning: .failure(refusal)) }
       idle?.resume()
@@ -142,7 +149,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     while true {
       let next = follower.value.next
       let (batch, hasRemoteEvents, isClosing) = state.withLock { state in
-        (
+        state.earlyCommands = []
+        return (
           state.commandQueue.take(limits.commandsPerBatch), state.remoteEnd > next || state.hasLostTrack,
           state.isClosing
         )
@@ -162,6 +170,22 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       }
     }
   }
+
+  /// Returns a command that may be decided early, and leaves it in the queue. Without such a command, it returns nil when one has
+  /// arrived or after `interruptEarlyDecisions`.
+  func nextEarlyCommand() async -> Pending? {
+    if let command = state.withLock({ $0.earlyCommands.popFirst() }) { return pending(command) }
+    await suspend { (waiter: Waiter<Void>) in
+      let mustWait = state.withLock { state in
+        if state.earlyCommands.isEmpty { state.earlyIdle = waiter }
+        return state.earlyCommands.isEmpty
+      }
+      if !mustWait { waiter.resume() }
+    }
+    return nil
+  }
+
+  func interruptEarlyDecisions() { state.withLock { $0.earlyIdle.take() }?.resume() }
 
   // MARK: Running
 
@@ -291,6 +315,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     lifeCycle.note(error)
     let waiting = state.withLock { state in
       state.refusal = error
+      state.earlyCommands = []
       return state.commandQueue.drain()
     }
     for waiting in waiting {

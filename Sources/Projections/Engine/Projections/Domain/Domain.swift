@@ -25,6 +25,10 @@ public protocol Domain: Projection {
   /// Returns the partition that decides a command, and gets its events. By default the key selects it, as in Kafka.
   func partition(of command: Command, among count: Int) -> Int
 
+  /// True if only events of commands with the same key can change the decision. Such a command is decided while the log commits
+  /// the batch before, so `DecisionContext.now` may be a little earlier than the time of its events.
+  func dependsOnKeyAlone(_ command: Command) -> Bool
+
   /// Decides a command. It may only read its own tables; time and randomness come from `context`.
   func decide(
     _ command: Command, in context: DecisionContext, reading tables: TableReader
@@ -39,6 +43,8 @@ public protocol Domain: Projection {
 
 extension Domain {
   public var waitsForSync: Bool { true }
+
+  public func dependsOnKeyAlone(_ command: Command) -> Bool { false }
 
   public func partition(of command: Command, among count: Int) -> Int {
     KeyPartitioning.index(of: key(of: command), partitions: count)

@@ -138,7 +138,7 @@ public final class ProjectionEngine: Sendable {
     _ = try await partition.append([record], at: LogOffset(past.next))
   }
 
-  fileprivate func processors<Decider: Domain>(
+  func processors<Decider: Domain>(
     of domain: Decider, _ partitions: [any PartitionAppender], _ source: any EventSource,
     _ tables: ActiveReadModel
   ) -> [CommandProcessor<Decider>] {
@@ -483,9 +483,9 @@ public final class ProjectionEngine: Sendable {
 
 /// The tables of a projection and the source of its events, before its service has started.
 public struct OpenTables: Sendable {
-  fileprivate let engine: ProjectionEngine
-  fileprivate let model: ActiveReadModel
-  fileprivate var source: any EventSource { engine.log.events }
+  let engine: ProjectionEngine
+  let model: ActiveReadModel
+  var source: any EventSource { engine.log.events }
 }
 
 extension Projection {
