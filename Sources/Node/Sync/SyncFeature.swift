@@ -70,7 +70,7 @@ package struct SyncFeature: NodeFeature {
 
   package func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
     let spaces = try await scope.open(try configuration.domain)
-    try requirePartitions(of: spaces)
+    try requirePartitions(of: spaces, scope)
     if cluster == nil {
       // The nodes do not exchange this file, and a wrong key must not stay unnoticed until a failover.
       if configuration.federation.keyEncryptionKeyFile != nil && !scope.mayLead {
@@ -135,15 +135,15 @@ package struct SyncFeature: NodeFeature {
   }
 
   /// The setting decides what the nodes of a cluster expect of each other, so it must not differ from the topic in silence.
-  private func requirePartitions(of spaces: DomainService<SyncDomain>) throws {
+  private func requirePartitions(of spaces: DomainService<SyncDomain>, _ scope: FeatureScope) throws {
     let count = spaces.positions.count
     if count == configuration.partitions { return }
     let problem =
       "sync.partitions is \(configuration.partitions), but the topic sync has \(count.counted("partition"))"
     let hint = "set it to \(count); see \"More writes with partitions\" in the guide for moving the spaces"
-    throw Postponement(
-      reason: "\(problem): \(hint)", cause: CommandFailure(.configuration, problem, hint: hint),
-      isPermanent: true)
+    let failure = CommandFailure(.configuration, problem, hint: hint)
+    guard scope.isServing else { throw failure }
+    throw Postponement(reason: "\(failure)", cause: Misconfiguration("\(failure)"), isPermanent: true)
   }
 
   private func openAuthenticator(_ accounts: TrialAccountsHandler?, _ scope: FeatureScope) async throws

@@ -374,7 +374,7 @@ def test_a_topic_keeps_its_partitions_through_a_trim_and_a_backup_and_refuses_ot
         node.stop()
 
         other = Node(node.folder, node.settings | {"sync.partitions": 1})
-        assert "has 6 partitions" in other.run("serve", *other.arguments(), code=None).stderr
+        assert "has 6 partitions" in other.run("serve", *other.arguments({"admin.listen": "127.0.0.1:0"}), code=78).stderr
 
         node.settings["history.sync"] = "all"
         node.start()

@@ -100,6 +100,8 @@ public enum NodeExit: Equatable, Sendable {
   case stopped
   /// A service failed to start.
   case startFailed(service: String, cause: String)
+  /// A service has thrown a `Misconfiguration`.
+  case misconfigured(service: String, cause: String)
   /// A service failed while it ran, or returned unexpectedly.
   case crashed(service: String, cause: String)
   /// These services had not stopped at the deadline, first the one that the node waited for.
@@ -112,6 +114,7 @@ public enum NodeExit: Equatable, Sendable {
     switch self {
     case .stopped: 0
     case .startFailed: 69
+    case .misconfigured: 78
     case .crashed: 70
     case .overdue: 75
     case .forced(let signal): 128 + signal
@@ -187,4 +190,11 @@ extension Service {
   }
 
   public func stop(deadline: MonotonicInstant) async {}
+}
+
+/// An error of a service that only another configuration can end, so that a supervisor need not restart the node.
+public struct Misconfiguration: Error, CustomStringConvertible {
+  public let description: String
+
+  public init(_ description: String) { self.description = description }
 }

@@ -14,6 +14,8 @@ final class NodeLoop {
   private let signals: Int32?
   private let nodeHealth: HealthComponent
   private let serviceHealth: [HealthComponent]
+  /// The services that have thrown a `Misconfiguration`.
+  private let misconfigured = LockedValue<Set<Int>>([])
   private var machine: LifecycleStateMachine
   private var startTasks: [Int: Task<Void, Never>] = [:]
   private var runTasks: [Int: Task<Void, Never>] = [:]
@@ -137,11 +139,12 @@ final class NodeLoop {
     serviceSince[index] = time.monotonic
     let service = node.services[index]
     let eventQueue = node.eventQueue
-    startTasks[index] = Task.detached {
+    startTasks[index] = Task.detached { [misconfigured] in
       do {
         try await service.start()
         eventQueue.post(.started(index))
       } catch {
+        if error is Misconfiguration { misconfigured.withLock { _ = $0.insert(index) } }
         eventQueue.post(.startFailed(index, cause: "\(error)"))
       }
     }
@@ -155,7 +158,7 @@ final class NodeLoop {
     let service = node.services[index]
     let eventQueue = node.eventQueue
     let log = log
-    runTasks[index] = Task.detached {
+    runTasks[index] = Task.detached { [misconfigured] in
       do {
         try await service.run()
         eventQueue.post(.ended(index, cause: nil))
@@ -164,6 +167,7 @@ final class NodeLoop {
         if Task.isCancelled {
           log.debug("service ended", ["service": .string(service.name), "cause": .error(error)])
         }
+        if error is Misconfiguration { misconfigured.withLock { _ = $0.insert(index) } }
         eventQueue.post(.ended(index, cause: Task.isCancelled ? nil : "\(error)"))
       }
     }
@@ -220,10 +224,18 @@ final class NodeLoop {
       log.error("services not stopped", ["services": .string(names.joined(separator: ","))])
     }
     let took = took(since: nodeSince)
+    let misconfigured = misconfigured.withLock { $0 }
     switch ending {
     case .stopped:
       status = .stopped
       log.info("node stopped", ["took": took])
+    case .startFailed(let index, let cause) where misconfigured.contains(index),
+      .crashed(let index, let cause) where misconfigured.contains(index):
+      let status = NodeExit.misconfigured(service: node.services[index].name, cause: cause)
+      self.status = status
+      log.critical(
+        "node failed: a service is misconfigured",
+        ["service": name(index), "cause": .string(cause), "exit_code": .int(status.code)])
     case .startFailed(let index, let cause):
       let status = NodeExit.startFailed(service: node.services[index].name, cause: cause)
       self.status = status
