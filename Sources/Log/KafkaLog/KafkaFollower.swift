@@ -92,7 +92,7 @@ package final class KafkaFollower: @unchecked Sendable {
   func beginLeading() {
     changed.formUnion(goal?.bounds.keys.map(\.self) ?? [])
     (isLeading, readers, goal, needsAssignment) = (
-      true, readers.filter(\.value.partition.isShared), nil, true
+      true, readers.filter(\.value.partition.isWrittenByAllNodes), nil, true
     )
   }
 
@@ -309,7 +309,7 @@ package final class KafkaFollower: @unchecked Sendable {
       if readers[id] == nil, wanted[id] != nil { readers[id] = try await open(id, bounds, in: log) }
       guard var reader = readers.removeValue(forKey: id) else { continue }
       try reader.machine.complete(bounds)
-      let isShared = reader.partition.isShared
+      let isShared = reader.partition.isWrittenByAllNodes
       if reader.machine.needsSeek
         || !reader.isAssigned && (isShared || reader.machine.position < bounds.kafkaEnd)
       {
@@ -336,7 +336,7 @@ package final class KafkaFollower: @unchecked Sendable {
   }
 
   private func followed(_ id: PartitionID, _ bounds: PartitionBounds, in log: EventLog) -> Partition? {
-    log.partition(id, ofTopic: bounds.topicID).flatMap { !isLeading || $0.isShared ? $0 : nil }
+    log.partition(id, ofTopic: bounds.topicID).flatMap { !isLeading || $0.isWrittenByAllNodes ? $0 : nil }
   }
 
   /// Nil if the log has no such partition, or has to wait.

@@ -66,6 +66,8 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   private(set) lazy var sharedWriters = SharedWriters(kafka, log: log, of: self)
   /// Held while the follower changes the log.
   private let copying = AsyncMutex()
+  /// Woken when the log or `varve.leader` has grown.
+  private lazy var progressed = AsyncCondition(loop)
   /// True from the moment at which this node has committed its election.
   private var hasWon = false
   private var (followingFailure, electionFailure, storeFailure): (String?, String?, String?)
@@ -305,16 +307,26 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
       followingFailure = nil
       let time = hasWon ? loop.time.wall : follower.currentAt
       lastCurrent.withLock { $0 = time }
+      progressed.wake()
       sharedWriters.noteCopied()
       noteCopied()
     }
   }
 
+  /// The writes during the pause share a round. The leader's next heartbeat repeats a round that has failed or has missed a write.
   private func keepCache() async {
-    await PeriodicJob("log-cache", every: .milliseconds(100), time: loop.time).run(logger: logger) {
-      guard let follower, follower.hasReadLeaderTopic, term?.failure == nil else { return }
+    var lastCause: String?
+    while await progressed.wait(until: .never) == .woken, await pause(.milliseconds(100)) {
+      guard let follower, follower.hasReadLeaderTopic, term?.failure == nil else { continue }
       records.bounds.withLock { $0 = follower.bounds }
-      try await follower.trimCache(of: log)
+      do {
+        try await follower.trimCache(of: log)
+        lastCause = nil
+      } catch {
+        if !Task.isCancelled && exchange(&lastCause, with: "\(error)") != lastCause {
+          logger.warning("trimming the cache failed", ["cause": .error(error)])
+        }
+      }
     }
   }
 
@@ -488,6 +500,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   // MARK: The log's side
 
   func drainInbox() {
+    progressed.wake()
     guard let term else { return inbox.withLock { $0.isPosted = false } }
     let taken = inbox.withLock { exchange(&$0, with: Inbox(isClosed: $0.isClosed)) }
     term.noteProgress(of: taken.partitions)

@@ -109,8 +109,14 @@ final class KafkaTerm: @unchecked Sendable {
   // MARK: Sending
 
   func noteProgress(of partitions: some Sequence<PartitionID>) {
-    for partition in partitions where isPending.insert(partition).inserted { pending.append(partition) }
-    changed.wake()
+    for id in partitions {
+      // The records of a shared partition come from Kafka, so only a defect concerns the sender.
+      if let partition = existing(id), partition.isWrittenByAllNodes, partition.status.error == nil {
+        continue
+      }
+      if isPending.insert(id).inserted { pending.append(id) }
+    }
+    if !pending.isEmpty { changed.wake() }
   }
 
   /// Returns true after a request that has begun after the call. It would have failed if another node had taken over before.
@@ -171,7 +177,7 @@ final class KafkaTerm: @unchecked Sendable {
         guard let partition = existing(id) else { continue }
         do {
           if let defect = partition.status.error { throw defect }
-          if partition.isShared { continue }
+          if partition.isWrittenByAllNodes { continue }
           if try await !writer.collect(partition, into: &transaction) { unfinished.append(id) }
         } catch {
           if existing(id) === partition { throw error }
@@ -335,7 +341,7 @@ final class KafkaTerm: @unchecked Sendable {
 
   private func bounds(of partition: Partition) -> PartitionBounds? {
     let own = writer.bounds[partition.id]
-    guard partition.isShared else { return own }
+    guard partition.isWrittenByAllNodes else { return own }
     return replicator.follower?.bounds[partition.id].flatMap { $0.topicID == own?.topicID ? $0 : nil }
   }
 
@@ -348,7 +354,7 @@ final class KafkaTerm: @unchecked Sendable {
       let offset =
         first == bounds.end
         ? bounds.kafkaEnd : try await replicator.records.search(id, bounds) { $0.offset < first }.kafka
-      if partition.isShared {
+      if partition.isWrittenByAllNodes {
         try await replicator.sharedWriters.takeOver(partition, first: (first, offset))
       } else {
         try await writer.change([id]) { _, current in

@@ -59,7 +59,9 @@ final class KafkaWriter: @unchecked Sendable {
     producer = try await kafka.fence(partition)
   }
 
-  private var hasOtherWriters: Bool { !isLeader || !kafka.sharedPartitions(in: bounds).isEmpty }
+  private var hasOtherWriters: Bool {
+    !isLeader || kafka.configuration.sharedTopics.contains { bounds[PartitionID($0, 1)] != nil }
+  }
 
   var slowness: String? {
     guard let busySince, time.monotonic.since(busySince) >= Self.slowTransaction else { return nil }

@@ -1,8 +1,8 @@
 package import Configuration
 package import KafkaLog
+import Lifecycle
 package import Log
 package import Observability
-import Sync
 
 /// Settings of the event log, without its topics.
 package struct EventLogConfiguration: ConfigurationSection {
@@ -85,7 +85,7 @@ package struct KafkaLogConfiguration: ConfigurationSection {
   }
 
   /// Every node writes their partitions itself.
-  package static let sharedTopics = Set([SyncDomain.topicText].compactMap { try? TopicName($0) })
+  package static let sharedTopics = Set(Features.partitionedTopics.compactMap { try? TopicName($0) })
 
   package func log(logger: Logger) -> KafkaLog.Configuration {
     var log = KafkaLog.Configuration(client: cluster.client(name: "log", logger: logger))

@@ -7,8 +7,8 @@ import Synchronization
 /// A partition of a topic, open for appending and reading. A thread shared with other partitions writes it.
 public final class Partition: Sendable {
   public let id: PartitionID
-  /// True if every node of a cluster appends to it, and none leads it in its own log.
-  public let isShared: Bool
+  /// True for a shared partition, which no node of the cluster leads in its own log.
+  public let isWrittenByAllNodes: Bool
 
   let queue: LockedValue<AppendQueue>
   let table: SegmentTable
@@ -53,7 +53,7 @@ public final class Partition: Sendable {
     isRequired: Bool
   ) throws(LogError) {
     id = directory.partition
-    isShared = settings.partitions > 1 && shared.sharedTopics.contains(directory.partition.topic)
+    isWrittenByAllNodes = settings.partitions > 1 && shared.sharedTopics.contains(directory.partition.topic)
     self.shared = shared
     self.thread = thread
     // Only committed records of the topic list are applied.
@@ -216,7 +216,7 @@ extension Partition {
     _ records: [Record], _ options: AppendOptions = .durable, waitsForSync: Bool = true,
     onWritten: (@Sendable () -> Void)? = nil
   ) async throws(LogError) -> AppendReceipt {
-    if isShared { return try await appendShared(records, options) }
+    if isWrittenByAllNodes { return try await appendShared(records, options) }
     while true {
       let outcome: AppendOutcome
       switch options.durability {
@@ -313,7 +313,7 @@ extension Partition {
 
   /// Waits until all previous appends are durable.
   public func sync() async throws(LogError) {
-    if isShared { return try await syncShared() }
+    if isWrittenByAllNodes { return try await syncShared() }
     let outcome: AppendOutcome = await suspend { (waiter: Waiter<AppendOutcome>) in
       let now = shared.time.monotonic
       let result = queue.withLock { $0.barrier(.task(waiter), now: now) }

@@ -126,7 +126,7 @@ extension EventLog {
 
   /// Lets partitions take appends in an epoch.
   func begin(_ epoch: Int32, in partitions: [Partition]) async throws(LogError) {
-    let partitions = partitions.filter { !$0.isShared }
+    let partitions = partitions.filter { !$0.isWrittenByAllNodes }
     let open = partitions.filter { $0.status == .open && $0.leaderEpoch == nil }
     try await record(open.map { ($0, $0.progress.epochs.adding(epoch, at: $0.progress.end)) })
     for partition in partitions { partition.queue.withLock { $0.leaderEpoch = epoch } }

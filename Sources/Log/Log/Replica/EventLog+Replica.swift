@@ -105,7 +105,7 @@ extension EventLog {
   public var mayLag: Bool {
     !acceptsAppends
       || state.withLock { state in
-        shared.sharedTopics.contains { state.topics[$0]?.partitions[0].isShared == true }
+        shared.sharedTopics.contains { state.topics[$0]?.partitions[0].isWrittenByAllNodes == true }
       }
   }
 

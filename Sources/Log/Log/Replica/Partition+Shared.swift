@@ -27,6 +27,6 @@ extension Partition {
   }
 
   func takeOverIfShared() async throws(LogError) {
-    if isShared { try await delegate.takeOver(self) }
+    if isWrittenByAllNodes { try await delegate.takeOver(self) }
   }
 }

@@ -64,7 +64,7 @@ struct ClusterPartitionAppender: PartitionAppender {
 
   func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
     do throws(LogError) {
-      let isShared = try log.partition(id).isShared
+      let isShared = try log.partition(id).isWrittenByAllNodes
       return isShared || log.acceptsAppends
         ? try await local.append(events, at: first) : try await forward(events, id, first)
     } catch {
