@@ -11,6 +11,7 @@ import pytest
 from ..admin.api import principals, token
 from ..console.browser import chromium
 from ..harness import ROOT, Node, run, wait
+from ..harness.clock import WrongClock
 from ..harness.postgres import Postgres
 from .bank import BANK, Bank, event
 from .http_client import Follower, ports
@@ -194,6 +195,17 @@ def test_an_erasure_keeps_the_decisions_about_other_keys(node):
     bank.append(event("a", "Opened", 1, 0))
     follower.until("put a")
     assert {key: row["cents"] for key, row in follower.rows.items()} == bank.balances() == {"a": 1, "b": 2}
+
+
+def test_the_idempotency_key_of_erased_events_is_free_after_a_day(folder):
+    clock, opening = WrongClock(folder), event("a", "Opened", 5)
+    with Node(folder / "node", ports() | {"access.tokens": TOKENS}).start(env=clock.environment) as node:
+        bank = Bank(node, "expiring")
+        bank.append(opening, key="k")
+        node.run("log", "erase", "expiring", "--key=a")
+        for hours, status in [(23, 410), (25, 200)]:
+            clock.set(hours * 3600)
+            bank.append(opening, key="k", status=status)
 
 
 def test_an_event_is_refused_if_its_changes_cannot_be_published(node):

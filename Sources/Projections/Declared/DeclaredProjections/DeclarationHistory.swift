@@ -153,7 +153,8 @@ public struct DeclarationHistory: Sendable {
   private(set) var erasures: [ErasureStep] = []
   /// The topics to which each projection has ever sent rejected events.
   private(set) var letterTopics: [ProjectionName: Set<String>] = [:]
-  private(set) var erasedReceipts: Set<String> = []
+  /// The IDs of the receipts whose events were erased, with the times until which retries are refused.
+  private(set) var erasedReceipts: [String: Int64] = [:]
   private(set) var next = LogOffset.zero
   private(set) var lostRecords = 0
 
@@ -213,7 +214,7 @@ public struct DeclarationHistory: Sendable {
         for name in entries.keys { entries[name]?.lostRecords += count }
       }
       for stored in try batch.records() where !batch.header.attributes.isControl {
-        do { try apply(stored.record) } catch {
+        do { try apply(stored.record, at: stored.timestamp) } catch {
           throw DeclaredProjectionError("\(partition) offset \(stored.offset): \(error)")
         }
       }
@@ -221,7 +222,7 @@ public struct DeclarationHistory: Sendable {
     }
   }
 
-  private mutating func apply(_ record: Record) throws {
+  private mutating func apply(_ record: Record, at time: Int64) throws {
     if let event = try ProjectionDeclared(record) {
       let revision = try Revision(event)
       let earlier = entries[revision.name].flatMap { $0.isDropped ? nil : $0 }
@@ -232,9 +233,12 @@ public struct DeclarationHistory: Sendable {
       if !event.deadLetters.isEmpty { letterTopics[revision.name, default: []].insert(event.deadLetters) }
     } else if let event = try RejectsCopied(record), let name = ProjectionName(event.projection) {
       letterTopics[name, default: []].insert(event.topic)
-    } else if let step = try ErasureStep(record) {
+    } else if var step = try ErasureStep(record) {
+      erasedReceipts = erasedReceipts.filter { time <= $0.value }
+      for id in exchange(&step.receiptIds, with: []) {
+        erasedReceipts[id] = time &+ EngineTables.replyRetentionMilliseconds
+      }
       erasures.append(step)
-      erasedReceipts.formUnion(step.receiptIds)
       for name in step.projections.compactMap({ ProjectionName($0) }) {
         let number = nextNumber(of: name)
         entries[name]?.erasedBefore = number

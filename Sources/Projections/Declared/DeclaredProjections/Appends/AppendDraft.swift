@@ -22,13 +22,15 @@ struct AppendDraft {
   private var verdicts: [Verdict] = []
   private let input: EventInput
   private let log: EventLog
-  /// The IDs of the receipts whose events were erased.
-  private let erased: Set<String>
+  /// See `DeclarationHistory.erasedReceipts`.
+  private let erased: [String: Int64]
   let time: Int64
   private var versions: [KeyHistory: Int64] = [:]
   private var receipts: [String: (receipt: Receipt, end: Int)] = [:]
 
-  init(_ partition: PartitionID, _ input: EventInput, at time: Int64, erased: Set<String>, in log: EventLog) {
+  init(
+    _ partition: PartitionID, _ input: EventInput, at time: Int64, erased: [String: Int64], in log: EventLog
+  ) {
     self.erased = erased
     (self.partition, self.input, self.time, self.log) = (partition, input, time, log)
   }
@@ -91,7 +93,7 @@ struct AppendDraft {
 
   private func repetition(of receipt: Receipt, in tables: TableReader) async throws(DatabaseError) -> Verdict?
   {
-    if erased.contains(receipt.id) {
+    if let expiry = erased[receipt.id], time <= expiry {
       return .settled(.refused(.init(.erased, "the events were appended earlier, and have been erased")))
     }
     let reuse = Verdict.settled(.refused(.init(.keyReused, "this Idempotency-Key was used for other events")))
