@@ -24,15 +24,18 @@ struct ClaimCalls: ApplyingNodes {
   private let time: any TimeSource
   private let claims: PeerMethod<ProjectionClaim, Bool>
   private let appends: PeerMethod<ClaimedAppend, ForwardedAppend.Outcome>
+  private let buildFailures: PeerMethod<String, String>
 
   init(_ context: NodeContext) {
     (router, time) = (context.calls, context.time)
     claims = PeerMethod("claim", context.calls)
     appends = PeerMethod("claimed-append", context.calls)
+    buildFailures = PeerMethod("build-failure", context.calls)
   }
 
   func serve(_ registry: DeclarationRegistry, in log: EventLog, _ scope: FeatureScope) async throws {
     try await claims.start(scope) { [weak registry] claim, _ in await registry?.grant(claim) }
+    try await buildFailures.start(scope) { [weak registry] name, _ in registry?.buildFailure(of: name) }
     try await appends.start(scope) { [weak registry] request, _ in
       try await registry?.appending(under: request.claim) {
         try await request.append.execute(in: log, partitionedTopics: $0)
@@ -55,6 +58,11 @@ struct ClaimCalls: ApplyingNodes {
   func request(_ claim: ProjectionClaim) async throws -> Bool {
     guard let leader = router.leader else { return false }
     return try await claims.call(claim, on: leader, within: Self.timeout)
+  }
+
+  func buildFailure(of projection: ProjectionName) async -> String? {
+    guard let leader = router.leader else { return nil }
+    return try? await buildFailures.call(projection.text, on: leader, within: Self.timeout)
   }
 
   func forwarder(for claim: ProjectionClaim) -> AppendForwarder {

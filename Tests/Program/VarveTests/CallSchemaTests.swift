@@ -28,6 +28,7 @@ import Testing
       ("append", ForwardedAppend.self, ForwardedAppend.Outcome.self),
       ("awaited-stripes", String.self, Int.self),
       ("blobs", BlobDirectory.Request.self, FileOutcome<BlobDirectory.Response>.self),
+      ("build-failure", String.self, String.self),
       ("claim", ProjectionClaim.self, Bool.self),
       ("claimed-append", ClaimedAppend.self, ForwardedAppend.Outcome.self),
       ("control", ControlRequest.self, ControlResponse.self),

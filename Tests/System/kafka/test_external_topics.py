@@ -20,7 +20,7 @@ def kafka(module_folder):
     return new_broker(module_folder / "kafka").start()
 
 
-@pytest.mark.parametrize("store", [pytest.param("sqlite", marks=pytest.mark.long), "postgres"])
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
 def test_all_nodes_have_the_same_rows_through_a_failover(request, folder, kafka, store):
     name = f"orders_{store}"
     settings = OPEN | {EXTERNAL: [name], "event_log.kafka.brokers": kafka.address}
@@ -80,6 +80,11 @@ def test_all_nodes_have_the_same_rows_through_a_failover(request, folder, kafka,
             schemas = "select string_agg(nspname, ',') from pg_namespace where nspname like 'varve%'"
             wait("the loss", lambda: [server.query(f"drop schema {server.query(schemas)} cascade")], ignoring=AssertionError)
             ledger.stopped("has lost the tables")
+            # After a restart the follower has never seen the tables.
+            leader.stop()
+            leader.start()
+            ledger.stopped("--accept-loss")
+            wait("the status", lambda: f"error: projection {name}" in leader.run("status", code=None).stdout)
     assert kafka.own_settings(name) == before
     assert f"{store}.{name}" not in producer.list_topics(timeout=PATIENCE).topics
 

@@ -101,11 +101,13 @@ package struct NodeOverview: Codable, Sendable {
       certificates: context.provided(ListenerTLS.self).flatMap(\.report), at: context.time.wall)
     for projection in features.started(DeclaredFeature.self)?.catalogue.projections ?? [] {
       let condition = projection.condition(following: nil)
-      guard condition != .running, projection.statuses.contains(where: { !$0.isBuild }) else { continue }
+      let hasTables = projection.statuses.contains { !$0.isBuild }
+      guard condition == .stopped || condition == .behind && hasTables else { continue }
       let finding = Finding(
         severity: condition == .stopped ? .error : .warning, subject: "projection \(projection.name)",
         text:
-          "it \(condition == .stopped ? "has stopped" : "is behind the log"), so its readers get outdated rows",
+          "it \(condition == .stopped ? "has stopped" : "is behind the log"), so its readers get "
+          + (hasTables ? "outdated rows" : "no rows"),
         remedy: "`varve projections list` shows its lag and any error")
       attention.insert(finding, at: condition == .stopped ? 0 : attention.count)
     }

@@ -14,7 +14,7 @@ extension DeclaredProjection {
   public func condition(following table: String?) -> TablesCondition {
     let now = context.time.monotonic
     let known = state.withLock { state -> TablesCondition? in
-      guard let tables = state.served else { return state.build.failure == nil ? .behind : .stopped }
+      guard let tables = state.served else { return state.buildFailure == nil ? .behind : .stopped }
       let commit = tables.commit
       if state.live.failure != nil || commit.state.failure != nil || commit.state.loss != nil {
         return .stopped

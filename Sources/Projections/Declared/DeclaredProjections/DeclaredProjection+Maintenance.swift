@@ -47,6 +47,7 @@ extension DeclaredProjection {
     var seen = Positions()
     while true {
       try await context.time.sleep(for: .seconds(1))
+      await observeBuild()
       if context.engine.observesTables || live?.isObserved == true { continue }
       // The other tasks report a database that cannot be reached.
       if (try? await wasRestored()) == true, state.withLock({ $0.lifeCycle.record(.restoreSuspected) }) {

@@ -58,8 +58,7 @@ extension DeclaredProjection {
       // The tables may belong to a dropped projection of the same name, or to a revision that has yet to arrive in this node's log.
       guard entry.revisions.contains(new.revision) else { return false }
       // After a loss of commits, the known positions make queries fail until the leader has applied the events again.
-      guard let known = old?.state, new.revision.number <= known.revision.number else { return true }
-      return new.revision == known.revision && (new.failure != nil || new.positions.reaches(known.positions))
+      return !isSetBack(new) || new.revision == seen?.revision && new.failure != nil
     }
     if let old, old.generation == generation {
       let new = try await old.store.state()
@@ -77,6 +76,19 @@ extension DeclaredProjection {
     update { $0.live.tables = tables }
     await context.close(old)
     return true
+  }
+
+  /// Asks the leader whether its build has stopped. Such a build may have no tables that could store the error.
+  func observeBuild() async {
+    var cause = ""
+    if let nodes = context.settings.nodes, context.engine.observesTables, state.withLock({ $0.mayNeedBuild })
+    {
+      // The node reports a missing leader itself, and the last response holds meanwhile.
+      guard let response = await nodes.buildFailure(of: name) else { return }
+      cause = response
+    }
+    let failure = cause.isEmpty ? nil : DeclaredProjectionError(cause)
+    if state.withLock({ $0.leaderFailure != failure }) { update { $0.leaderFailure = failure } }
   }
 
   /// Stores a limit or a loss that has stopped the leader, so that the followers report it too.

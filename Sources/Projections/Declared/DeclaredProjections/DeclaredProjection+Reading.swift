@@ -294,11 +294,11 @@ extension DeclaredProjection {
           live.generation, live.state, isBuild: false, failure: current.live.failure,
           sizeBytes: live.isObserved ? nil : current.sizeBytes))
     }
-    if statuses.isEmpty || current.build.tables != nil || current.build.failure != nil {
+    if statuses.isEmpty || current.build.tables != nil || current.buildFailure != nil {
       statuses.append(
         DeclaredStatus(
           current.build.tables?.generation, current.build.tables?.state, isBuild: true,
-          failure: current.build.failure))
+          failure: current.buildFailure))
       if let start = current.buildStart, let tables = current.build.tables, current.build.failure == nil {
         let done = start.positions.distance(to: tables.state.positions)
         let seconds = context.time.monotonic.since(start.time) / .seconds(1)

@@ -32,6 +32,8 @@ public final class DeclaredProjection: Sendable {
     var newestReady = 0
     var lifeCycle = TablesLifeCycle()
     var claims = Claims()
+    /// On a follower with shared tables, the error at which the leader's build has stopped.
+    var leaderFailure: DeclaredProjectionError?
     var holdsLog = true
     /// The last error that has kept the guard from writing. The tables have not stopped, since the log lacks those events.
     var guardFailure: (error: any Error, time: MonotonicInstant)?
@@ -44,6 +46,11 @@ public final class DeclaredProjection: Sendable {
     var active: Int { max(newestUsed, entry.activated) }
     /// The revision that the log records as active, or is about to.
     var chosen: Int { max(active, newestReady) }
+
+    /// True unless the tables in use work, and have the latest revision.
+    var mayNeedBuild: Bool { live.failure != nil || served?.state.revision.number != entry.latest.number }
+    /// The error at which the build has stopped, on this node or on the leader.
+    var buildFailure: (any Error)? { build.failure ?? (mayNeedBuild ? leaderFailure : nil) }
 
     /// The tables in use, unless their revision has been replaced: its views may show rows that are hidden now.
     var served: OpenGeneration? {
@@ -331,7 +338,7 @@ public final class DeclaredProjection: Sendable {
     update { state in
       if state.lifeCycle.isClosed { return }
       let (former, entry) = (state.build.task, state.entry)
-      state.build.failure = nil
+      (state.build.failure, state.leaderFailure) = (nil, nil)
       state.build.task = context.loop.spawn { [self] in
         former?.cancel()
         await former?.value

@@ -36,6 +36,8 @@ public protocol ApplyingNodes: Sendable {
   func follower(at index: Int) -> String?
   /// Calls `DeclarationRegistry.grant` on the leader.
   func request(_ claim: ProjectionClaim) async throws -> Bool
+  /// Calls `DeclarationRegistry.buildFailure` on the leader; nil if no leader responds.
+  func buildFailure(of projection: ProjectionName) async -> String?
   /// Appends through the leader, for as long as the claim is valid.
   func forwarder(for claim: ProjectionClaim) -> AppendForwarder
 }
@@ -77,6 +79,12 @@ extension DeclarationRegistry {
   /// Hands the tables of a projection to a follower. Returns false if the leader keeps the tables for now.
   public func grant(_ claim: ProjectionClaim) async -> Bool {
     await ProjectionName(claim.projection).flatMap { self[$0] }?.grant(claim) ?? false
+  }
+
+  /// The error at which this node's build of a projection has stopped; empty if there is none.
+  public func buildFailure(of projection: String) -> String {
+    let failure = ProjectionName(projection).flatMap { self[$0] }?.state.withLock { $0.build.failure }
+    return failure.map { "\($0)" } ?? ""
   }
 
   /// Runs an append of a follower on the leader. Returns nil if the claim is not valid.
