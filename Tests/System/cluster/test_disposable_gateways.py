@@ -33,10 +33,16 @@ class Gateways(Cluster):
         settings |= {"files.lease": "2s"}
         super().__init__(folder, 0, settings, fails_over=True, brokers=[broker.address])
         self.secret = folder / "secret"
-        self.secret.touch(0o600)
-        self.secret.write_text(OLD_SECRET)
+        self.set_secret(OLD_SECRET)
         # A blob advances the cursor of its space, so the blobs have a user of their own.
         self.pusher, self.uploader, self.blobs = Pusher(None, issuer), Pusher(None, issuer, "uploader"), {}
+
+    def set_secret(self, text):
+        """A node that restarts after an election may read the file at any moment."""
+        draft = self.secret.with_suffix(".new")
+        draft.touch(0o600)
+        draft.write_text(text)
+        draft.replace(self.secret)
 
     def add(self, settings):
         node = self.new_node()
@@ -131,7 +137,7 @@ def test_gateways_come_and_go_and_are_all_replaced_without_a_loss(folder, cluste
         wait("clients", lambda: history.add(node.grpc for node in further) is None, ignoring=grpc.RpcError)
         history.wait_for_writes()
         cluster.destroy(further)
-        cluster.secret.write_text(f"{NEW_SECRET}\n{OLD_SECRET}\n")
+        cluster.set_secret(f"{NEW_SECRET}\n{OLD_SECRET}\n")
         for node in nodes:
             node.settings["topics"] = {TOPIC: {}, "later": {}}
         for node in two:
@@ -142,13 +148,15 @@ def test_gateways_come_and_go_and_are_all_replaced_without_a_loss(folder, cluste
         wait("the settings of the new gateways", lambda: "later" in two[0].run("log", "topic", "list", code=None).stdout)
 
         on_leader(cluster, "cluster", "replace-keys")
-        wait("the new keys", lambda: keys(two[0]) == keys(two[1]) != first_keys)
+        wait("the new keys", lambda: keys(two[0]) == keys(two[1]) and keys(two[0])[0] != first_keys[0])
         new_keys = keys(two[0])
         assert new_keys[0].endswith(first_keys[0])
         cluster.destroy(two)
-        cluster.secret.write_text(NEW_SECRET)
+        cluster.set_secret(NEW_SECRET)
         go_on_with(nodes[1:])
-        assert all(keys(node) == new_keys for node in cluster.running)
+        # A command that was repeated after an election has added further keys, which the former nodes may not have stored.
+        [last_keys] = {tuple(keys(node)) for node in cluster.running}
+        assert all(last.endswith(new) for last, new in zip(last_keys, new_keys))
     end = max(max(end for _, end in history.reads), max(offset + 1 for _, offset, _ in history.writes))
     found = wait("all records", lambda: len(lines := values(cluster.leader(), TOPIC)) >= end and lines)
     history.check([line["value"] for line in found])

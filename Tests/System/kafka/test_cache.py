@@ -60,6 +60,8 @@ def wait_for_rows(node, table, count):
 
 def test_a_node_joins_leads_and_reads_without_the_older_records(folder, kafka):
     first, second, everything = start(cached(kafka, folder, "first")), cached(kafka, folder, "second"), list(range(300))
+    # A stall of the machine must not make the second node depose the first.
+    second.options = ["--set=cluster.election_timeout=30s"]
     for topic in ("orders", "jobs"):
         first.run("log", "topic", "create", topic)
         for base in range(0, 300, 100):
@@ -81,6 +83,7 @@ def test_a_node_joins_leads_and_reads_without_the_older_records(folder, kafka):
     for node in (second, first):
         node.stop()
     (second.data / "log/orders-0/remote-start").unlink()
+    second.options = []
     assert ids(start(second), "orders") == everything
     assert ids(second, "orders", "--from=117", "--to=120") == [117, 118, 119]
     moment = datetime.fromtimestamp(values(second, "orders")[100]["timestamp"] / 1000, UTC)

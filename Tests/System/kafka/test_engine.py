@@ -61,11 +61,11 @@ def records(node, topic):
     return [(line["offset"], line.get("key"), line.get("value")) for line in values(node, topic)]
 
 
-def in_kafka(kafka, topic):
+def in_kafka(kafka, topic, partition=0):
     """The committed records, as another program reads them."""
     settings = {"group.id": "other", "enable.partition.eof": True, "isolation.level": "read_committed"}
     consumer, found = Consumer({"bootstrap.servers": kafka.address, **settings}), []
-    consumer.assign([TopicPartition(topic, 0, -2)])
+    consumer.assign([TopicPartition(topic, partition, -2)])
     while not (message := consumer.poll(PATIENCE)).error():
         found.append(message)
     consumer.close()

@@ -5,13 +5,14 @@ import contextlib
 from confluent_kafka import Producer
 
 from ..cluster.applications import Pusher
-from ..harness import PATIENCE, free_port
+from ..harness import PATIENCE, Node, free_port
+from ..node.test_history import QUICK, wait_for_trim
 from ..sync.accounts import IdentityProvider
 from .broker import new_broker
-from .test_engine import command, in_kafka, node_of, start
+from .test_engine import CONFIGURATION_ERROR, command, in_kafka, node_of, start
 
 
-def test_the_open_transaction_of_a_dead_writer_stops_neither_writes_nor_an_election_nor_a_move(folder):
+def test_the_open_transaction_of_a_dead_writer_stops_neither_writes_nor_an_election_nor_a_trim_nor_a_move(folder):
     kafka, provider, port = new_broker(folder / "kafka").start(), IdentityProvider(), free_port()
     provider.open()
     node = node_of(kafka.address, folder)
@@ -48,13 +49,19 @@ def test_the_open_transaction_of_a_dead_writer_stops_neither_writes_nor_an_elect
 
         node.kill()
         die_in_transaction()
+        node.settings |= QUICK | {"history.sync": "1s"}
         start(node)
+        push_and_pull()
+        wait_for_trim(node, "sync")
+        node.wait_until("the deletion in Kafka", lambda: not any(in_kafka(kafka, "lake.sync", index) for index in range(2)))
         push_and_pull()
 
         node.kill()
+        Node(node.folder, node.settings | {"sync.partitions": 3}).launch().process.finish(code=CONFIGURATION_ERROR)
         die_in_transaction()
         command(node, "log", "migrate", "from-kafka")
         del node.settings["event_log.engine"], node.settings["cluster.bootstrap.secret"]
         node.start()
         push_and_pull()
-        node.run("replay", "--verify")
+        # A verification fails if a trim drops the tables meanwhile.
+        node.wait_until("a verification", lambda: node.run("replay", "--verify"), ignoring=AssertionError)

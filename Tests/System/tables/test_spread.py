@@ -43,6 +43,21 @@ def is_claimed(ledger, connection):
     return connection.execute(f"select from varve_{ledger.name}_1.varve_state where name = 'claim'").rowcount
 
 
+@contextlib.contextmanager
+def restoring(postgres, schema):
+    """Gives the tables of a schema their present rows again at the end."""
+    with psycopg.connect(postgres.address, autocommit=True) as server:
+        tables = [name for (name,) in server.execute("select tablename from pg_tables where schemaname = %s", [schema])]
+
+        def for_each_table(sql):
+            statements = "; ".join(sql.format(table=f"{schema}.{name}", copy=name) for name in tables)
+            server.execute(f"begin; lock table {schema}.varve_state in exclusive mode; {statements}; commit")
+
+        for_each_table("create temporary table {copy} as table {table}")
+        yield
+        for_each_table("delete from {table}; insert into {table} table {copy}")
+
+
 def await_spread(nodes, ledgers):
     """Returns the name of the applying node of each projection, once all nodes agree and each has a projection."""
 
@@ -94,6 +109,7 @@ def test_followers_apply_events_and_the_leader_takes_back_what_hangs_or_stops(fo
             appliers[2].process.send_signal(signal.SIGSTOP)
             try:
                 blocker.commit()
+                blocker.autocommit = True
                 wait("the end of the claim", lambda: not is_claimed(several, blocker))
             finally:
                 appliers[2].process.send_signal(signal.SIGCONT)
@@ -104,7 +120,21 @@ def test_followers_apply_events_and_the_leader_takes_back_what_hangs_or_stops(fo
             wait("the stop", lambda node=node: single.statuses(node)[0].get("stopped_at") == counts[single])
         single.skip(counts[single])
 
+        # A restore sets the tables back and keeps the claim, and no further event makes the follower notice.
+        check(single)
         await_claims()
+        with restoring(postgres, "varve_single_1"):
+            pay(single)
+            check(single)
+        check(single)
+
+        # The next leader finds the claims of the dead leader in the tables.
+        await_claims()
+        pay(several)
+        leader.kill()
+        leader.launch()
+        cluster.settle()
+        leader = single.node = several.node = cluster.leader()
         for ledger in (single, several):
             pay(ledger)
             check(ledger)
