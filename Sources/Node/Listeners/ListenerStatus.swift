@@ -81,14 +81,14 @@ extension FeatureScope {
     _ configuration: HTTPServer.Configuration, as listener: ListenerStatus? = nil, share: Double = 0.6,
     handler: some HTTPHandler
   ) async throws {
-    func open(at addresses: [SocketAddress]?) throws -> HTTPServer {
+    func open(after predecessor: SocketServer?) throws -> HTTPServer {
       var configuration = configuration
-      configuration.addresses = addresses ?? configuration.addresses
+      configuration.predecessor = predecessor
       return try HTTPServer(
         configuration, on: loops, time: time, metrics: metrics, logger: logger, handler: handler)
     }
     let relay = features.started(RelayFeature.self) ?? nil
-    let server = try await relay?.handOver(configuration.name, to: open) ?? open(at: nil)
+    let server = try await relay?.handOver(configuration.name, to: open) ?? open(after: nil)
     opened(listener, at: server.addresses, isEncrypted: configuration.tls != nil, share: share) {
       await server.drain(within: $0)
     }

@@ -12,6 +12,8 @@ public final class HTTPServer: Sendable {
     public var addresses: [SocketAddress]
     /// The file mode of the Unix sockets among them.
     public var socketMode: UInt32 = 0o660
+    /// A server whose sockets this one takes over, see `SocketServer.init`.
+    public var predecessor: SocketServer?
     /// Enables TLS, which clients must then use.
     public var tls: TLSServerContext?
     public var limits = HTTP1Limits()
@@ -62,7 +64,8 @@ public final class HTTPServer: Sendable {
     var options = ListeningSocket.Options()
     options.mode = configuration.socketMode
     server = try SocketServer(
-      listeningAt: configuration.addresses, on: group, name: configuration.name, options: options,
+      listeningAt: configuration.addresses, on: group, name: configuration.name,
+      after: configuration.predecessor, options: options,
       limits: configuration.connections
     ) { connection in
       connection.activity.markIdle()

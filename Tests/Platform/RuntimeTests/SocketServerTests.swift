@@ -57,6 +57,24 @@ import Testing
     }
   }
 
+  @Test func aSuccessorGetsTheClientsThatHaveConnectedInBetween() async throws {
+    try await withLoops(2) { group in
+      let first = try SocketServer(
+        listeningAt: .ip(.loopbackV4, port: 0), on: group, handler: Self.ignoreDraining)
+      await first.stopAccepting()
+      for _ in 0..<8 {
+        try await group.next().run { () async throws(NetworkError) in
+          _ = try await onThisLoop().connect(to: first.address)
+        }
+      }
+      let second = try SocketServer(listeningAt: [], on: group, after: first, handler: Self.ignoreDraining)
+      await first.drain(within: .seconds(60))
+      try await waitUntil { second.statistics.accepted == 8 }
+      #expect(second.address == first.address && first.statistics.accepted == 0)
+      await second.drain(within: .seconds(60))
+    }
+  }
+
   @Test func drainLetsHandlersFinish() async throws {
     try await withLoops(2) { group in
       let echoed = TestCounter()

@@ -19,9 +19,9 @@ public final class FilesServer: Service {
     public var service = FilesRPCService.Configuration()
     /// Concurrent calls of a connection, of which those that wait for locks are many.
     public var callsMaximum = 1024
-    /// Opens the server. In a cluster it first takes the port from the relay, and passes its addresses.
-    public var openPort:
-      @Sendable (_ open: ([SocketAddress]?) throws -> HTTPServer) async throws -> HTTPServer = { try $0(nil) }
+    /// Opens the server. In a cluster it first takes the port from the relay, and passes the relay's server.
+    public var openPort: @Sendable (_ open: (SocketServer?) throws -> HTTPServer) async throws -> HTTPServer =
+      { try $0(nil) }
 
     public init(addresses: [SocketAddress]) { self.addresses = addresses }
   }
@@ -76,9 +76,9 @@ public final class FilesServer: Service {
       try configuration.http(name: name, principals: principals, time: time, logger: logger),
       try router(service)
     )
-    let server = try await configuration.openPort { addresses in
+    let server = try await configuration.openPort { predecessor in
       var http = http
-      http.addresses = addresses ?? http.addresses
+      http.predecessor = predecessor
       return try HTTPServer(http, on: group, time: time, metrics: metrics, logger: logger, handler: router)
     }
     running.withLock { $0 = Running(server: server, service: service) }

@@ -75,23 +75,17 @@ package final class Relay: Sendable {
 
   /// Gives a port to its server. Connections that wait for a leader are passed to it too.
   ///
-  /// - Parameter open: opens the server at the addresses that the relay has had.
-  package func handOver(_ name: String, to open: ([SocketAddress]?) throws -> HTTPServer) async throws
+  /// - Parameter open: opens the server on the sockets of the relay's server, if there is one.
+  package func handOver(_ name: String, to open: (SocketServer?) throws -> HTTPServer) async throws
     -> HTTPServer
   {
     let port = state.withLock { $0.ports.removeValue(forKey: name) }
-    // Draining closes the listening sockets first, and then waits for the connections.
-    if let port { loops.next().spawn { await port.drain(within: .seconds(365 * 86_400)) } }
-    let deadline = SystemTime().monotonic.advanced(by: Failover.waitMaximum)
-    while true {
-      do {
-        let server = try open(port?.addresses)
-        state.withLock { $0.servers[name] = server }
-        return server
-      } catch NetworkError.addressInUse where port != nil && SystemTime().monotonic < deadline {
-        try await SystemTime().sleep(for: .milliseconds(1))
-      }
-    }
+    await port?.stopAccepting()
+    // The connections that the relay has accepted go on for as long as their clients want.
+    defer { if let port { loops.next().spawn { await port.drain(within: .seconds(365 * 86_400)) } } }
+    let server = try open(port)
+    state.withLock { $0.servers[name] = server }
+    return server
   }
 
   /// Drains all servers of a leader together. Meanwhile it still executes the requests of other nodes, and they keep new

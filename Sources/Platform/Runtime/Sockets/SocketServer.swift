@@ -44,7 +44,8 @@ public final class SocketServer: Sendable {
     var statistics = Statistics()
     var isDraining = false
     var hasTimedOut = false
-    var sockets: [ListeningSocket] = []
+    /// Those of each address.
+    var sockets: [[ListeningSocket]] = []
     var acceptors: [Task<Void, Never>] = []
     /// Waiters for the last connection's end.
     var drainWaiters: [Waiter<Void>] = []
@@ -65,16 +66,19 @@ public final class SocketServer: Sendable {
   /// An IP address gets one socket per loop, and the kernel spreads connections over them. For a Unix socket
   /// or an `InheritedSocket`, the first loop accepts and distributes the connections round-robin.
   ///
+  /// - Parameter predecessor: a server of the same group after `stopAccepting`, whose sockets take the place of `addresses`. So no
+  ///   client is refused or reset in between.
   /// - Parameter name: lists the connections under this name in `EventLoopGroup.acceptedConnections`, unless it is the admin port.
   public init(
     listeningAt addresses: [SocketAddress], on group: EventLoopGroup, name: String? = nil,
-    options: ListeningSocket.Options = .init(), limits: Limits = Limits(), handler: @escaping Handler
+    after predecessor: SocketServer? = nil, options: ListeningSocket.Options = .init(),
+    limits: Limits = Limits(), handler: @escaping Handler
   ) throws(NetworkError) {
     precondition(
       limits.connectionsMaximum > 0 && limits.connectionsPerAddressMaximum > 0,
       "connection limits are positive")
-    var sockets: [[ListeningSocket]] = []
-    for address in addresses {
+    var sockets = predecessor?.state.withLock { exchange(&$0.sockets, with: []) } ?? []
+    for address in addresses where predecessor == nil {
       sockets.append(try Self.listen(at: address, options, count: group.loops.count))
     }
     self.addresses = sockets.map { $0[0].address }
@@ -87,8 +91,8 @@ public final class SocketServer: Sendable {
       ? ConnectionLimit(min(limits.connectionsMaximum, group.descriptors.admin), on: group.loops)
       : ConnectionLimit(limits.connectionsMaximum, on: group.loops, within: group.clientConnections)
     state.withLock { state in
+      state.sockets = sockets
       for shared in sockets {
-        state.sockets += shared
         for (socket, loop) in zip(shared, group.loops) {
           let distributes = shared.count < group.loops.count
           state.acceptors.append(
@@ -241,6 +245,13 @@ public final class SocketServer: Sendable {
 }
 
 extension SocketServer {
+  /// Leaves new connections in the kernel's backlog.
+  public func stopAccepting() async {
+    let acceptors = state.withLock { exchange(&$0.acceptors, with: []) }
+    for acceptor in acceptors { acceptor.cancel() }
+    for acceptor in acceptors { await acceptor.value }
+  }
+
   /// Stops accepting, asks all handlers to finish, and cancels those that have not done so within `timeout`.
   ///
   /// Handlers see it in waits with `yieldsToDraining` and in `isDraining`. Call it once, and not from a
@@ -250,12 +261,7 @@ extension SocketServer {
   ///   waits for them.
   @discardableResult
   public func drain(within timeout: Duration) async -> Int {
-    let acceptors = state.withLock { state in
-      defer { state.acceptors = [] }
-      return state.acceptors
-    }
-    for acceptor in acceptors { acceptor.cancel() }
-    for acceptor in acceptors { await acceptor.value }
+    await stopAccepting()
     let connections = state.withLock { state in
       state.isDraining = true
       // Drops the last references, which closes the listening sockets and removes their files.
