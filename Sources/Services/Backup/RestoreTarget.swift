@@ -32,13 +32,15 @@ package struct RestoreTarget {
   /// The entries of a directory that are in the way of a restore.
   private func content(of directory: FilePath) throws -> [String] {
     guard try files.exists(directory) else { return [] }
-    let parents = [directory, Self.resolved(directory)]
-    return try files.list(directory).map(\.name).filter { name in
-      // The root of a new file system has `lost+found`.
-      !["lost+found", Self.markerName].contains(name) && !name.hasPrefix(Self.asidePrefix)
-        && !parents.contains { parent in
-          spared.contains { $0.components.starts(with: (parent / name).components) }
-        }
+    // The root of a new file system has `lost+found`.
+    var staying: Set = ["lost+found", Self.markerName]
+    for parent in [directory, Self.resolved(directory)].map(\.components) {
+      for path in spared.map(\.components) where path.count > parent.count && path.starts(with: parent) {
+        staying.insert(String(path[parent.count]))
+      }
+    }
+    return try files.list(directory).map(\.name).filter {
+      !staying.contains($0) && !$0.hasPrefix(Self.asidePrefix)
     }
   }
 
