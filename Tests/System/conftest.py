@@ -1,9 +1,10 @@
 """The options, markers and fixtures of all system tests."""
 
+import contextlib
+import gc
 import os
 import random
 import re
-import shutil
 import tempfile
 from pathlib import Path
 
@@ -58,6 +59,17 @@ def pytest_configure(config):
         from .kafka.broker import new_broker
 
         Cluster.new_broker = staticmethod(new_broker)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Imported modules stay until the end, so the garbage collector need not search them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_collection_modifyitems(config, items):
@@ -178,9 +190,21 @@ def pytest_sessionfinish():
     remove_released_folders()
 
 
+def remove_tree(path):
+    """Unlike shutil.rmtree, this opens no empty directory, of which each disk of a node has a thousand."""
+    try:
+        os.rmdir(path)
+    except OSError:
+        # What cannot be removed is left to the cleaning of the temporary directory, and is no reason to end the whole run.
+        with contextlib.suppress(OSError):
+            for entry in list(os.scandir(path)):
+                with contextlib.suppress(OSError):
+                    (remove_tree if entry.is_dir(follow_symlinks=False) else os.unlink)(entry)
+            os.rmdir(path)
+
+
 def remove_released_folders():
     for path in released - kept:
-        # What cannot be removed is left to the cleaning of the temporary directory, and is no reason to end the whole run.
-        shutil.rmtree(path, ignore_errors=True)
+        remove_tree(path)
     in_use.difference_update(released)
     released.clear()

@@ -1,5 +1,6 @@
 """A node with a file system, and the commands `varve files`."""
 
+import contextlib
 import glob
 import json
 import os
@@ -24,6 +25,15 @@ def write(path, content):
     with open(path, "wb") as file:
         file.write(content.encode() if isinstance(content, str) else content)
     return path
+
+
+def entries_of(paths):
+    """The matches of `PATH/*` for each path. A glob would take several times as long for the thousand directories of a disk."""
+    found = []
+    for path in paths:
+        with contextlib.suppress(OSError):
+            found += [f"{path}/{name}" for name in os.listdir(path) if not name.startswith(".")]
+    return found
 
 
 def delete_disk(path):
@@ -106,7 +116,8 @@ class FilesNode(Node):
         return read(target)
 
     def chunks(self, disk="d*"):
-        files = {path for pattern in ("*", "*/*") for path in glob.glob(f"{self.folder}/{disk}/*/{pattern}.dat")}
+        upper = entries_of(entries_of(glob.glob(f"{self.folder}/{disk}")))
+        files = {path for path in upper + entries_of(upper) if path.endswith(".dat")}
         return sorted(files.union(packed_chunks(f"{self.folder}/{disk}")))
 
     def replace_disks(self, *names):
