@@ -147,7 +147,8 @@ def test_gateways_come_and_go_and_are_all_replaced_without_a_loss(folder, cluste
         cluster.wait_for_roster(two)
         wait("the settings of the new gateways", lambda: "later" in two[0].run("log", "topic", "list", code=None).stdout)
 
-        on_leader(cluster, "cluster", "replace-keys")
+        if is_repeated := cluster.leader().run("cluster", "replace-keys", code=None).returncode != 0:
+            on_leader(cluster, "cluster", "replace-keys")
         wait("the new keys", lambda: keys(two[0]) == keys(two[1]) and keys(two[0])[0] != first_keys[0])
         new_keys = keys(two[0])
         assert new_keys[0].endswith(first_keys[0])
@@ -156,7 +157,7 @@ def test_gateways_come_and_go_and_are_all_replaced_without_a_loss(folder, cluste
         go_on_with(nodes[1:])
         # A command that was repeated after an election has added further keys, which the former nodes may not have stored.
         [last_keys] = {tuple(keys(node)) for node in cluster.running}
-        assert all(last.endswith(new) for last, new in zip(last_keys, new_keys))
+        assert all(last.endswith(new) if is_repeated else last == new for last, new in zip(last_keys, new_keys))
     end = max(max(end for _, end in history.reads), max(offset + 1 for _, offset, _ in history.writes))
     found = wait("all records", lambda: len(lines := values(cluster.leader(), TOPIC)) >= end and lines)
     history.check([line["value"] for line in found])

@@ -61,7 +61,8 @@ def test_the_open_transaction_of_a_dead_writer_stops_neither_writes_nor_an_elect
         die_in_transaction()
         command(node, "log", "migrate", "from-kafka")
         del node.settings["event_log.engine"], node.settings["cluster.bootstrap.secret"]
+        # A trim would drop the tables of the verification.
+        node.settings["history.sync"] = "all"
         node.start()
         push_and_pull()
-        # A verification fails if a trim drops the tables meanwhile.
-        node.wait_until("a verification", lambda: node.run("replay", "--verify"), ignoring=AssertionError)
+        node.run("replay", "--verify")
