@@ -30,19 +30,6 @@ extension ChunkStore {
     try await check([stripe], depth)[0].get()
   }
 
-  /// Returns a stripe with the disks on which its damaged chunks are intact, as far as there are any.
-  public func search(for damage: [ChunkDamage], of stripe: StoredStripe) async -> StoredStripe {
-    var found = stripe
-    for chunk in damage.map(\.chunk) {
-      for disk in disks where disk.state == .online && disk.number != stripe.disks[chunk] {
-        var candidate = found
-        candidate.disks[chunk] = disk.number
-        if await examine([(FoundShards(candidate), [chunk])], .shallow)[0].count == 1 { found = candidate }
-      }
-    }
-    return found
-  }
-
   /// Has the next check of stripes read what their disks have stored. The kernel's cache would hide a failed write, or a bit that has
   /// flipped on the device. Pages that are still to be written stay in the cache.
   public func dropCache(of stripes: [StoredStripe]) async {

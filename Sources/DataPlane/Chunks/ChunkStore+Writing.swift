@@ -8,16 +8,24 @@ extension ChunkStore {
   /// A stripe that no sync knows of yet, and the `SyncRounds.epoch` in which its first chunk was written.
   private typealias Written = (stripe: StoredStripe, epoch: Int)
 
+  /// Writes a stripe and makes it durable.
+  public func write(_ content: [ByteBuffer], of stripe: NewStripe) async throws(ChunkError) -> StoredStripe {
+    let written = try await writeUnsynced(content, of: stripe)
+    do { return try await sync([written])[0] } catch {
+      await remove([written.stripe])
+      throw error
+    }
+  }
+
   /// Encodes the content of a stripe and writes its chunks, with fewer data chunks if there are too few disks for its coding.
-  /// They are durable after `sync`.
   ///
   /// - Parameter content: the bytes of the stripe, in pieces. What lies in one buffer for the length of a chunk is not copied.
-  public func write(
+  public func writeUnsynced(
     _ content: [ByteBuffer], of stripe: NewStripe
-  ) async throws(ChunkError) -> StoredStripe {
+  ) async throws(ChunkError) -> UnsyncedStripe {
     let (stored, epoch) = try await writeAroundStalledDisks(content, of: stripe)
-    if !isInCluster { syncs.add(stored, since: epoch) }
-    return stored
+    return UnsyncedStripe(
+      stripe: stored, epoch: epoch, round: isInCluster ? nil : syncs.add(stored.disks.compactMap(\.self)))
   }
 
   /// Repeats a write that a stalled disk has prevented: at once without that disk, and if the others are too few, whenever disks

@@ -36,8 +36,8 @@ public struct ChunkStoreConfiguration: Sendable {
 /// It knows nothing of files but what it is told with each stripe: the caller stores a `StoredStripe` and passes it to
 /// every other call. It reaches each disk through a `ChunkDisk`, and goes around one that fails or stalls.
 ///
-/// A written stripe is durable after `sync`, and in a cluster at once. Nothing refers to its chunks before the caller has stored the
-/// `StoredStripe`, so they are written under their final names.
+/// Nothing refers to the chunks of a stripe before the chunks are durable and the caller has stored the `StoredStripe`, so they are
+/// written under their final names.
 public final class ChunkStore: Sendable {
   struct State {
     var monitor: DiskMonitor
@@ -48,6 +48,7 @@ public final class ChunkStore: Sendable {
     /// Disks that are being checked because a chunk is missing.
     var checking: Set<DiskNumber> = []
     var arrivals = 0
+    var generation: UUID?
   }
 
   let files: any FileSystem
@@ -83,7 +84,10 @@ public final class ChunkStore: Sendable {
     } catch {
       throw .disk(error)
     }
-    state = LockedValue(State(monitor: monitor, strategy: PlacementStrategy(configuration.placement)))
+    state = LockedValue(
+      State(
+        monitor: monitor, strategy: PlacementStrategy(configuration.placement),
+        generation: configuration.generation))
     for disk in configuration.disks { try attach(disk) }
   }
 
@@ -92,10 +96,13 @@ public final class ChunkStore: Sendable {
 
   public var placement: PlacementPolicy { state.withLock { $0.strategy.policy } }
 
-  /// The generation of the cluster; nil on a single node.
-  public var generation: UUID? { configuration.generation }
+  /// Is written into new chunks. It changes whenever the log may have lost events that were durable.
+  public var generation: UUID? {
+    get { state.withLock { $0.generation } }
+    set { state.withLock { $0.generation = newValue } }
+  }
 
-  public var isInCluster: Bool { generation != nil }
+  public var isInCluster: Bool { configuration.generation != nil }
 
   public var diskStatistics: DiskStatistics { state.withLock { $0.monitor.statistics } }
 

@@ -10,8 +10,8 @@ public struct DiskMarker: Hashable, Sendable {
   public var nodeID: String
   public var clusterID: String
   public var layout: FolderLayout
-  /// The time at which the disk was empty, in milliseconds since 1970; nil if that is not known. The disk never had the chunks
-  /// that were written before.
+  /// The time at which the disk was empty, in milliseconds since 1970; nil if that is not known. The time tells a disk from a
+  /// retired one with the same name.
   public private(set) var emptyAt: Int64?
 
   public static let fileName = ".wormfs_disk.json"
@@ -117,15 +117,6 @@ public struct DiskMarker: Hashable, Sendable {
     } catch {
       throw .file(error)
     }
-  }
-
-  /// Moves `emptyAt` back if it lies in the future, because the clock is or was wrong. The disk would seem newer than the writes
-  /// that follow, and so excuse their missing chunks.
-  public func correctTime(in root: FilePath, now: Timestamp, _ files: any FileSystem) throws(FileError) {
-    guard let emptyAt, emptyAt > now.milliseconds else { return }
-    var marker = self
-    marker.emptyAt = now.milliseconds
-    try files.replace(atomically: root / Self.fileName, with: marker.encoded())
   }
 }
 

@@ -26,7 +26,7 @@ public struct FileDescription: Hashable, Sendable {
   public var stripeVersion: UInt64?
   /// The data chunks of the stripe's policy, if the disks allowed only fewer.
   public var policyDataChunks: UInt64?
-  /// The generation of the cluster that has written the chunk; nil for a single node.
+  /// See `ChunkStore.generation`.
   public var generation: UUID?
   /// The bytes of the file that are no holes, with its patches; nil if this stripe is all of the file.
   public var storedBytes: UInt64?

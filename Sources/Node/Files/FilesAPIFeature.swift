@@ -51,9 +51,7 @@ package struct FilesAPIFeature: NodeFeature {
       settings.service.isInCluster = true
       settings.openPort = { try await relay.handOver(Self.name, to: $0) }
     } else {
-      // Disks can also lose writes while the machine keeps running.
-      settings.service.bootID =
-        try Self.bootID() + (files.service.rollbackTime.map { "/\($0.nanoseconds)" } ?? "")
+      settings.service.bootID = try Self.bootID()
     }
     let server = FilesServer(
       settings, principals: principals, on: scope.loops, administration: files.administrator,

@@ -24,7 +24,7 @@ public protocol FileAdministration: Sendable {
 
   /// Covers all changes that have been committed; nil if there is no log.
   var mark: LogMark? { get }
-  /// True if all changes before the mark of an earlier run are in the log, were not undone, and have been synced since.
+  /// True if all changes before the mark of an earlier run are in the log, and have been synced since.
   func isDurable(_ mark: LogMark) async throws(FileOperationError) -> Bool
   /// Runs a client's request in a cluster. Its first change of names or attributes is committed together with `id`.
   func record<Output>(

@@ -4,7 +4,7 @@
 public struct LogMark: Equatable, Sendable {
   /// The end of the log when the run had started.
   public var start: Int64
-  /// The events before this offset are durable, with their chunks.
+  /// The events before this offset are durable.
   public var synced: Int64
   /// The end of the log.
   public var end: Int64

@@ -152,8 +152,6 @@ public struct FileAdministrator: FileAdministration {
   /// - Parameter isRestricted: a new disk must be an empty directory in `files.disk_root` of its node.
   public func addDisk(_ disk: NewDisk, isRestricted: Bool, acceptsLoss: Bool) async throws(FileOperationError)
   {
-    // A replacement, also of a retired disk, would keep the next start from rolling back what is torn on the former disk.
-    if let refusal = service.refusal { throw refusal }
     if !acceptsLoss,
       let former = await checkedDisks().first(where: { $0.id == disk.name && $0.state != .online })
     {
@@ -187,8 +185,6 @@ public struct FileAdministrator: FileAdministration {
     guard let disk = chunks.disks.first(where: { $0.id == name }),
       let record = try await disks.disksByName()[name]
     else { throw FileOperationError(.notFound, "there is no disk \(name)") }
-    // The former content of a file that may be torn would stay behind.
-    if !isForced, let refusal = service.refusal { throw refusal }
     if disk.isRetiring { throw FileOperationError(.wouldBlock, "disk \(name) is being drained") }
     if chunks.disks.count == 1 { throw FileOperationError(.invalid, "\(name) is the last disk") }
     let nodesLeft = Set(chunks.disks.filter { $0.id != name && !$0.isRetiring }.map(\.node))

@@ -58,7 +58,8 @@ extension FileService {
       "varve_files_scrubbed_bytes_total", help: "Chunks read by the scrubber.",
       read: value { $0.counters.scrubbedBytes.load(ordering: .relaxed) })
     registry.counter(
-      "varve_files_sync_failures_total", help: "Syncs after which content may be lost.",
+      "varve_files_sync_failures_total",
+      help: "Commits that have failed because too few new chunks became durable.",
       read: value { $0.chunks.syncFailures })
     registry.gauge(
       "varve_files_degraded_stripes", help: "Readable stripes with chunks that are lost or in doubt.",

@@ -61,9 +61,8 @@ extension FileService {
       }
       await progress(report)
     }
-    if !Task.isCancelled && only == nil && options.repairs {
-      if options.depth != .quick { dismissUnlistedStripes(unlisted) }
-      await Repairer(self).repairUnchecked()
+    if !Task.isCancelled && only == nil && options.repairs && options.depth != .quick {
+      dismissUnlistedStripes(unlisted)
     }
     await knownDamage.save()
     try await RedundancyMonitor(self).refresh(isExact: only == nil)
@@ -95,11 +94,6 @@ extension FileService {
         description: "disk \(disk.id): the marker of \(disk.configuration.path) was written again")
       issue.isRepaired = true
       return issue
-    }
-    // No chunk may change while a rollback waits for the next start.
-    if let refusal {
-      let reasons = issues.map(\.description) + [refusal.reason ?? ""]
-      throw FileOperationError(refusal.number, reasons.joined(separator: "; "))
     }
     if !issues.isEmpty { RedundancyMonitor(self).suspectEmptiedDisk() }
     return issues
@@ -286,12 +280,13 @@ extension FileService {
   ) async throws(FileOperationError) {
     let latest = time.wall.nanoseconds - Int64(configuration.scrub.orphanAge.wholeNanoseconds)
     await removeUnused()
-    // In a cluster no rollback can need a chunk, so its age matters only for a report.
-    let collects = chunks.isInCluster && removal != .none
+    let started = state.withLock { $0.started }
     try await scanUnnamedChunks(pace: pace) { chunk, disk throws(FileOperationError) in
+      let isLeak = removal != .none && isOfOwnGeneration(chunk)
+      let collects = chunks.isInCluster ? removal != .none : isLeak && chunk.modified < started
       guard collects || chunk.modified.nanoseconds < latest,
         let isRemoved = try await examine(
-          chunk, removing: collects && isOfOwnGeneration(chunk) ? .all : removal)
+          chunk, removing: isLeak ? .all : removal)
       else { return }
       var issue = FileIssue(
         kind: .orphanedChunk, severity: .warning, description: "\(chunk.path) on disk \(disk.id)")
@@ -360,11 +355,9 @@ extension FileService {
       let isLacked = isCurrent && damage.contains { $0.chunk == chunk.name.chunk }
       isRemoved = !isLacked && damage.count <= listed.stripe.parityChunks
     }
-    // The next start may need the former version of a readable stripe, since a file is rolled back as a whole.
-    guard isRemoved, !garbage.isHeld, refusal == nil, namespace.refusal == nil else { return false }
-    // Neither a power failure nor the rollback after it must bring back a stripe that refers to it.
+    guard isRemoved, !garbage.isHeld, namespace.refusal == nil else { return false }
+    // A power failure must not bring back a stripe that refers to the chunk.
     try await checkpointer.sync()
-    try await checkpointer.syncLog()
     do { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
     return true
   }
@@ -405,5 +398,16 @@ extension ChunkDamage {
     case .lost, .diskOffline, .missing: true
     case .unreadable, .wrongLength, .corrupt, .foreign, .inconsistent: false
     }
+  }
+}
+
+extension FoundChunk {
+  /// A power failure leaves chunks without a header. Most have the id in their names too: see `FolderHash.prefix`.
+  var fileID: UUID? {
+    if case .success(let header) = header { return header.fileID }
+    guard FolderHash.isPrefix(folder), let name = folder.dropLast().split(separator: "/").last else {
+      return nil
+    }
+    do { return try UUID(parsing: String(name), form: .compact) } catch { return nil }
   }
 }

@@ -245,7 +245,7 @@ extension FileService {
     file.wakeWaiters()
   }
 
-  /// Writes the chunks of a new version of a stripe.
+  /// Writes the chunks of a new version of a stripe. No command may name the stripe before `makeDurable`.
   ///
   /// - Parameters:
   ///   - state: the size and the time that the chunks record for a salvage, in place of those of the buffer.
@@ -272,13 +272,15 @@ extension FileService {
         modified: state?.time ?? written, stripeBytes: UInt64(coding.stripeBytes),
         stripeVersion: version, storedBytes: isWholeFile ? nil : attributes.storedBytes,
         sharesStripes: sharesStripes, mergedLayers: merges ? layers.values.fingerprint : nil))
-    let stored: FileStripe
-    do { stored = FileStripe(try await writeChunks(buffer, of: stripe)) } catch {
+    let unsynced: UnsyncedStripe
+    do { unsynced = try await writeChunks(buffer, of: stripe) } catch {
       try await confirmLeadership()
       logger.warning(
         "storing a stripe failed", ["inode": .describing(file.inode), "cause": .describing(error)])
       throw FileOperationError(error)
     }
+    file.state.withLock { $0.unsynced[index] = unsynced }
+    let stored = FileStripe(unsynced.stripe)
     if buffer.count < stripe.coding.stripeBytes {
       // Programs that sync after every write will write here again.
       var buffer = buffer
@@ -289,16 +291,15 @@ extension FileService {
 
   /// Writes chunks. If the disks are full, deleted files give way.
   private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe) async throws(ChunkError)
-    -> StoredStripe
+    -> UnsyncedStripe
   {
     var hasRemovedUnused = false
     while true {
       let purges = state.withLock { $0.purges }
       do {
-        let stored = try await chunks.write(buffer.pieces, of: stripe)
+        let written = try await chunks.writeUnsynced(buffer.pieces, of: stripe)
         counters.writtenBytes.add(buffer.count, ordering: .relaxed)
-        if !stored.lostChunks.isEmpty { counters.degradedWrites.add(1, ordering: .relaxed) }
-        return stored
+        return written
       } catch {
         guard case .placement = error else { throw error }
         if !hasRemovedUnused && chunks.disks.contains(where: { $0.isFull(for: buffer.count) }) {
@@ -402,7 +403,35 @@ extension FileService {
     return chunks.placement.fits(bytes, with: file.coding, on: chunks.disks, without: old)
   }
 
+  /// Syncs the new stripes among some stripes of a file, and returns all of them as an event may name them: without the chunks that
+  /// a disk has lost. A stripe that has lost its content fails each call, until it is replaced or the file is closed.
+  func makeDurable(_ stripes: [FileStripe], of file: OpenFile) async throws(FileOperationError)
+    -> [FileStripe]
+  {
+    let unsynced = file.state.withLock { $0.unsynced }
+    let new = stripes.enumerated().filter {
+      $1.origin == nil && unsynced[$1.index]?.stripe.version == $1.version
+    }
+    let synced: [StoredStripe]
+    do { synced = try await chunks.sync(new.compactMap { unsynced[$1.index] }) } catch {
+      logger.warning(
+        "storing a stripe failed", ["inode": .describing(file.inode), "cause": .describing(error)])
+      throw FileOperationError(error)
+    }
+    var durable = stripes
+    for (position, stripe) in zip(new.map(\.offset), synced) {
+      file.state.withLock { $0.unsynced[stripe.index] = nil }
+      if stripe.lostChunks.isEmpty { continue }
+      counters.degradedWrites.add(1, ordering: .relaxed)
+      durable[position] = FileStripe(stripe)
+      file.remember(durable[position])
+    }
+    return durable
+  }
+
   func commit(_ change: ContentChange, of file: OpenFile) async throws(FileOperationError) {
+    var change = change
+    change.stripes = try await makeDurable(change.stripes, of: file)
     var replaced: [FileStripe] = []
     let changed = Set(change.stripes.map(\.index) + change.removed)
     for index in Set(changed.map(StripeIndex.base(of:))) where index < change.removedFrom ?? .max {
@@ -411,38 +440,26 @@ extension FileService {
       }
     }
     if let first = change.removedFrom { replaced += try await stripes(of: file.inode, from: first) }
-    // The event will not list so many stripes, so it cannot be undone and its chunks must be durable first.
-    if replaced.count > NamespaceLimits.undoableStripesMaximum { try await checkpointer.sync() }
     let result: FileAttributes
     do { result = try await self.change(.write(change)) } catch {
       file.withBuffer { $0.commitFailed(change, replaced: replaced, error) }
       throw error
     }
     file.state.withLock { ($0.formerAccess, $0.isReplacementRefused) = (nil, false) }
-    if !replaced.isEmpty && !change.isMerge { checkpointer.noteOverwrite(of: file.inode) }
     apply(to: file) { $0.commitSucceeded(change, replaced: replaced, result: result) }
   }
 
-  /// Call it before a change that may open a file to other users, or give it their rights. A rollback leaves such changes in place,
-  /// so they would apply to content that was removed before.
+  /// Call it before a change that may open a file to other users, or give it their rights. After a crash, such a change
+  /// must not apply to content that was removed before.
   ///
   /// - Parameter sparesTruncation: true to keep the old content of a file that is about to be written.
-  func settleContent(of inode: InodeNumber, sparesTruncation: Bool = false) async throws(FileOperationError) {
-    // Programs that copy a file may set its mode between the truncation and the first write.
-    if let file = openFile(inode), !(sparesTruncation && file.withBuffer({ $0.holdsOnlyTruncation })) {
-      try await commit(file)
-    }
-    try await checkpointer.syncOverwrites(of: inode)
-  }
-
-  /// Call it before a file gets wider permissions or another owner. Besides its old content, a rollback could bring back its name
-  /// in a directory that more users can enter.
   func settleBeforeWideningAccess(to inode: InodeNumber, sparesTruncation: Bool = false)
     async throws(FileOperationError)
   {
-    try await settleContent(of: inode, sparesTruncation: sparesTruncation)
-    try await checkpointer.syncMoves(of: inode)
-    openFile(inode)?.state.withLock { state in
+    guard let file = openFile(inode) else { return }
+    // Programs that copy a file may set its mode between the truncation and the first write.
+    if !(sparesTruncation && file.withBuffer({ $0.holdsOnlyTruncation })) { try await commit(file) }
+    file.state.withLock { state in
       guard state.buffer.replacesContent, state.formerAccess == nil else { return }
       // Without permissions for the group, an ACL that is set meanwhile has no effect either.
       let old = state.buffer.attributes

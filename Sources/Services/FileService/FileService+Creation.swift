@@ -50,7 +50,7 @@ extension FileService {
   func deferCreation(
     of node: NewInode, name: ByteBuffer, in directory: InodeNumber, as caller: Caller, by client: UUID
   ) async throws(FileOperationError) -> FileAttributes? {
-    guard !chunks.isInCluster, refusal == nil, namespace.refusal == nil,
+    guard !chunks.isInCluster, namespace.refusal == nil,
       let serial = state.withLock({ $0.creation == nil && $0.activity.isSettled ? $0.activity.serial : nil })
     else { return nil }
     try await checkPathLocks(against: .name(name, in: directory), by: client)

@@ -103,8 +103,7 @@ extension FileService {
   func repair(at places: Set<DamageList.Place>) async throws(FileOperationError) -> Set<DamageList.Place> {
     for place in places where knownDamage.list[place] != nil && !Task.isCancelled {
       guard let listed = try await stripes(at: [place])[place] else { continue }
-      // No chunk may change while a rollback waits for the next start.
-      _ = try await issues(of: [listed], .deep, repairs: refusal == nil, replacesOffline: false)
+      _ = try await issues(of: [listed], .deep, repairs: true, replacesOffline: false)
     }
     return places.intersection(knownDamage.list.all(.stripe).keys)
   }
@@ -118,8 +117,6 @@ extension FileService {
 
   /// The disks that have not worked for so long that their chunks are rebuilt on the others.
   var deadDisks: Set<DiskNumber> {
-    // The rollback at the next start needs the chunks where they are.
-    if refusal != nil { return [] }
     let (list, now) = (knownDamage.list, time.wall.seconds)
     let dead = chunks.disks.filter { disk in
       guard disk.state != .online, let entry = list[.disk(disk.number.rawValue)] else { return false }

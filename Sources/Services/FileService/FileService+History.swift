@@ -1,24 +1,15 @@
 import Chunks
 public import Log
+import Namespace
 public import Projections
 
 extension FileService: HistoryDependent {
-  /// The start after a crash reads the events since the last sync, and a recovery needs the baseline on the disks. A cluster has
-  /// neither.
+  /// A recovery of a single node needs the baseline on the disks.
   public func release(before offset: LogOffset) async throws {
     if chunks.isInCluster { return }
-    if checkpointer.syncedOffset < offset.value && !checkpointer.hasUnverifiedWrites
-      && !checkpointer.hasStripesInDoubt
-    {
-      try await checkpointer.repeatRecord()
-    }
-    guard checkpointer.syncedOffset >= offset.value else {
-      throw HistoryObstacle("the next start has to examine writes that may be torn; see `varve files status`")
-    }
-    if let leaks = checkpointer.earlierLeaks, leaks.lowerBound < offset.value {
-      throw HistoryObstacle("the chunks that a crash has leaked are still being collected")
-    }
-    try await checkpointer.syncLog()
+    // A start compares the log with its copies by their events, so one event has to remain.
+    if checkpointer.end <= offset.value { _ = try await submit(.skipNumbers(count: 1, next: 0)) }
+    try await checkpointer.sync()
     try await logCopies?.release(before: offset)
   }
 }

@@ -21,15 +21,6 @@ extension FileService {
       group.addTask {
         await self.periodically("files-checkpoint") { await self.checkpoint(mayPostpone: true) }
       }
-      group.addTask {
-        await self.periodically("files-repair-unsynced") { await Repairer(self).repairUnsynced() }
-      }
-      group.addTask {
-        let interval = min(self.configuration.checkpointInterval, .seconds(1))
-        await PeriodicJob("files-repair-unchecked", every: interval, time: self.time).run {
-          await Repairer(self).repairUnchecked()
-        }
-      }
       group.addTask { await self.logCopies?.maintain() }
     }
   }
@@ -67,13 +58,6 @@ extension FileService {
     publishFailures()
     await storeAccessTimes()
     await checkpointer.run()
-  }
-
-  /// Ends the run. Call it after the last client has gone.
-  public func stop() async {
-    await checkpoint()
-    await checkpointer.recordStop()
-    await logCopies?.flush()
   }
 
   // MARK: Folders
@@ -126,8 +110,6 @@ extension FileService {
 
   /// Removes files for good whose time has passed.
   private func removeExpiredFiles() async {
-    // The next start may have to give one of them its name back.
-    if checkpointer.hasUnverifiedWrites || refusal != nil { return }
     // A later log may have restored one of them, or finished its upload.
     if logCopies?.doubtsLog == true { return }
     // No write makes deleted files give way while all writes are refused.
@@ -138,8 +120,6 @@ extension FileService {
     do {
       try await expireNames(until: until)
       while case let files = try await closedDeletedFiles(until: until), !files.isEmpty, !Task.isCancelled {
-        // Until the files that have replaced them are durable, a power failure may bring them back.
-        try await checkpointer.sync()
         try await removeDeleted(files.map(\.inode))
       }
     } catch {
@@ -170,7 +150,7 @@ extension FileService {
   /// Removes the oldest deleted files before their time, as many as make space for the stripes that can be under way. Returns
   /// false if it has removed none. The caller holds `reclaiming`.
   private func purge(forStripesOf bytes: Int) async -> Bool {
-    guard refusal == nil, !Task.isCancelled, canReclaimSpace, logCopies?.doubtsLog != true else {
+    guard !Task.isCancelled, canReclaimSpace, logCopies?.doubtsLog != true else {
       return false
     }
     do {
@@ -180,7 +160,6 @@ extension FileService {
         return needed > 0
       }
       guard let last = files.last, try await purgeCanHelp() else { return false }
-      try await checkpointer.sync()
       // This lets `restore` report the directories from which a part of a deletion is gone.
       try await expireNames(until: last.deleted)
       try await removeDeleted(files.map(\.inode))

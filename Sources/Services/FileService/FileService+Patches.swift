@@ -42,7 +42,7 @@ extension FileService {
     let delay = Int64(configuration.mergeDelay.wholeNanoseconds)
     var last: StripeID?
     // Merging must neither cost redundancy, nor make deleted files give way.
-    while !Task.isCancelled, refusal == nil, !checkpointer.hasUnverifiedWrites, canReclaimSpace,
+    while !Task.isCancelled, canReclaimSpace,
       !chunks.disks.contains(where: { $0.isFull(for: StripeIndex.patchedBytesMaximum) })
     {
       let (after, time) = (last, Timestamp(nanoseconds: clock.now().nanoseconds - delay))
@@ -69,11 +69,11 @@ extension FileService {
       let content = try await content(0..<stripeBytes, of: id.index, in: file)
       if content.isEmpty { return 0 }
       // A salvage goes by times, so this one has to be later than those of the patches, whatever a program has set.
-      let stripe = try await writeStripe(
+      var stripe = try await writeStripe(
         StripeBuffer(content), id.index, of: file, state: (attributes.size, attributes.changed), merges: true)
-      do throws(ChunkError) { try await chunks.sync() } catch {
+      do throws(FileOperationError) { stripe = try await makeDurable([stripe], of: file)[0] } catch {
         garbage.add([file.location(of: stripe)])
-        throw FileOperationError(error)
+        throw error
       }
       do throws(FileOperationError) { try await commit(merged: stripe, of: file) } catch {
         // A repair has encoded the stripe again meanwhile.

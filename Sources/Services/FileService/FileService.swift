@@ -15,7 +15,7 @@ public import Topology
 /// The file system of a node: names and attributes from the namespace, contents from the chunk store.
 ///
 /// Clients use it through a `LocalFileOperations` each. Content that was written is in memory until a stripe is full, or until the file
-/// is flushed or closed; then its chunks are written, and one event makes them the file's content.
+/// is flushed or closed; then its chunks are written and synced, and one event makes them the file's content.
 public final class FileService: Sendable {
   public struct Configuration: Sendable {
     /// The policy of new files, unless the cluster has others.
@@ -61,9 +61,7 @@ public final class FileService: Sendable {
     var lastVersion: UInt64 = 0
     /// All changes before this time are synced, and all older chunks are those of earlier runs.
     var started = Timestamp(nanoseconds: 0)
-    /// True if the start has lacked the disks to tell whether writes are torn. Changes would get in the way of their rollback.
-    var isReadOnly = false
-    var hasRolledBack = false
+    var followsCrash = false
     var isOfRecoveredCluster = false
     /// The end of the log after the start.
     var startOffset: Int64 = 0
@@ -159,9 +157,7 @@ public final class FileService: Sendable {
     logCopies?.follow(policies)
     await logCopies?.update()
     try await continueClock()
-    try await CrashRecovery(self).run(isRecovery: isRecovery)
-    let isReadOnly = checkpointer.hasUndecidedWrites && !isRecovery
-    state.withLock { $0.isReadOnly = isReadOnly }
+    try await beginRun(isRecovery: isRecovery)
     try await beginServing()
   }
 
@@ -189,9 +185,6 @@ public final class FileService: Sendable {
       awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })
   }
 
-  /// The time of the start, if it has undone writes of an earlier run.
-  public var rollbackTime: Timestamp? { state.withLock { $0.hasRolledBack ? $0.started : nil } }
-
   /// Returns a client with handles and locks of its own.
   ///
   /// - Parameters:
@@ -206,26 +199,12 @@ public final class FileService: Sendable {
   /// The source of all times that files get.
   var clock: FileClock { namespace.domain.clock }
 
-  /// The reason why files and their names cannot be changed in this run; nil if they can.
-  var refusal: FileOperationError? {
-    if checkpointer.hasLostWrites {
-      return FileOperationError(
-        .readOnly, "files are read-only, because disks have lost unsynced writes: \(Checkpointer.lossAdvice)")
-    }
-    guard state.withLock({ $0.isReadOnly }) else { return nil }
-    return FileOperationError(
-      .readOnly,
-      "files are read-only, because writes may be torn: restart the node when its disks are back, "
-        + "or after giving them up with `varve files disk retire NAME --force --accept-loss`")
-  }
-
   /// Submits a command.
   ///
   /// - Parameter client: is bound by the path locks of others; nil for the service's own commands.
   func submit(_ command: NamespaceCommand, by client: UUID? = nil) async throws(FileOperationError)
     -> NamespaceDomain.Reply
   {
-    if command.changesFiles, let refusal { throw refusal }
     if command.addsToFiles { try requireSpaceInLog() }
     if chunks.isInCluster { try checkReservedName(in: command) }
     do { try await commands.acquire() } catch {
@@ -233,24 +212,6 @@ public final class FileService: Sendable {
     }
     defer { commands.release() }
     if let client { try await checkPathLocks(for: command, by: client) }
-    return try await execute(command, by: client)
-  }
-
-  /// Submits a command after `prepare`, with no other command during either of them.
-  func submitAlone(_ command: NamespaceCommand, after prepare: () async throws(FileOperationError) -> Void)
-    async throws(FileOperationError)
-  {
-    do { try await commands.acquire(Self.commandsMaximum) } catch {
-      throw FileOperationError(.interrupted)
-    }
-    defer { commands.release(Self.commandsMaximum) }
-    try await prepare()
-    _ = try await execute(command, by: nil)
-  }
-
-  private func execute(_ command: NamespaceCommand, by client: UUID?) async throws(FileOperationError)
-    -> NamespaceDomain.Reply
-  {
     state.withLock { $0.activity.begin() }
     defer { state.withLock { $0.activity.end() } }
     let content: ContentChange? = if case .write(let change) = command { change } else { nil }
@@ -258,7 +219,7 @@ public final class FileService: Sendable {
     return try await send(command, id: client == nil ? nil : RecordedRequest.takeKey())
   }
 
-  /// Only for `execute` and `recordCreation`, which keep the order of commands.
+  /// Only for `submit` and `recordCreation`, which keep the order of commands.
   func send(_ command: NamespaceCommand, id: ByteBuffer?) async throws(FileOperationError)
     -> NamespaceDomain.Reply
   {
@@ -390,9 +351,7 @@ public final class FileService: Sendable {
   func open(
     _ inode: StoredInode, isNew: Bool = false, writes: Bool
   ) async throws(FileOperationError) -> OpenFile {
-    if writes, let refusal = inode.attributes.inode.isInSnapshot ? .snapshotIsReadOnly : refusal {
-      throw refusal
-    }
+    if writes && inode.attributes.inode.isInSnapshot { throw .snapshotIsReadOnly }
     let policyChanges = state.withLock { $0.policyChanges }
     let coding = writes ? try await coding(of: inode, isNew: isNew) : nil
     let number = inode.attributes.inode
@@ -543,5 +502,15 @@ extension NamespaceDomain.Reply {
       throw FileOperationError(.inputOutput, "the namespace returned no attributes")
     }
     return changed
+  }
+}
+
+extension NamespaceCommand {
+  /// Content is not included, since it is refused before it is buffered.
+  fileprivate var addsToFiles: Bool {
+    switch self {
+    case .create, .createFile, .link, .setExtendedAttribute: true
+    default: false
+    }
   }
 }

@@ -206,10 +206,9 @@ public final class LocalFileOperations: FileOperations {
     async throws(FileOperationError) -> FileAttributes
   {
     _ = try await existing(inode)
-    try await service.settleContent(of: inode)
+    if let file = service.openFile(inode) { try await service.commit(file) }
     try service.discarded.report(inode)
     let attributes = try await service.change(.link(inode, name: name, in: directory, caller), by: id)
-    service.checkpointer.noteMove(of: inode)
     publish(.name(name, in: directory), .inode(directory), .inode(inode))
     return service.current(attributes)
   }
@@ -232,12 +231,10 @@ public final class LocalFileOperations: FileOperations {
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
-    let moves = directory != newDirectory
-    try await commitContent(of: name, in: directory, moves: moves)
-    if mode == .exchange { try await commitContent(of: newName, in: newDirectory, moves: moves) }
+    try await commitContent(of: name, in: directory)
+    if mode == .exchange { try await commitContent(of: newName, in: newDirectory) }
     let rename = Rename(name, in: directory, to: newName, in: newDirectory, mode.rule)
     let reply = try await service.submit(.rename(rename, caller), by: id)
-    if moves { for inode in reply.renamed { service.checkpointer.noteMove(of: InodeNumber(inode)) } }
     publish(reply)
     publish(
       .name(name, in: directory), .name(newName, in: newDirectory), .inode(directory), .inode(newDirectory))
@@ -245,25 +242,15 @@ public final class LocalFileOperations: FileOperations {
 
   /// The log must have the content of a file before its new name, or a crash would leave an empty file in the place of a saved one.
   /// This holds for free names too, since their files may just have been removed or moved away.
-  ///
-  /// - Parameter moves: true if the file gets into another directory, which other users may be able to enter.
-  private func commitContent(of name: ByteBuffer, in directory: InodeNumber, moves: Bool)
+  private func commitContent(of name: ByteBuffer, in directory: InodeNumber)
     async throws(FileOperationError)
   {
-    if service.state.withLock({ $0.files.isEmpty }) && service.discarded.isEmpty
-      && !(moves && service.checkpointer.hasOverwrites)
-    {
-      return
-    }
+    if service.state.withLock({ $0.files.isEmpty }) && service.discarded.isEmpty { return }
     let found = try await service.read { queries throws(DatabaseError) in
       try await queries.lookUp(name, in: directory)
     }
     guard let inode = found?.attributes.inode else { return }
-    if moves {
-      try await service.settleContent(of: inode)
-    } else if let file = service.openFile(inode) {
-      try await service.commit(file)
-    }
+    if let file = service.openFile(inode) { try await service.commit(file) }
     try service.discarded.report(inode)
   }
 

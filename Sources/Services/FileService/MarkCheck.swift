@@ -16,22 +16,10 @@ struct MarkCheck {
 
   /// Returns whether the changes are durable; nil if later events decide.
   func verdict(after event: NamespaceEvent, at position: EventPosition) -> Bool? {
-    if position.offset < mark.end {
-      // Another run has written in the place of lost events. The time also reveals one that has begun before `first`.
-      if case .chunksSynced(let record) = event, record.hasLeaksFrom, record.leaksFrom == position.offset,
-        position.offset >= mark.start
-      {
-        return false
-      }
-      return position.time > mark.time ? false : nil
-    }
-    switch event {
-    case .written(let write) where write.isRollback: return false
-    case .chunksSynced(let record):
-      let synced = record.keptFrom <= record.offset ? max(record.offset, record.keptUntil) : record.offset
-      return synced >= mark.end ? true : nil
-    default: return nil
-    }
+    // Another run has written in the place of lost events. The time also reveals one that has begun before `first`.
+    if case .runChanged(let run) = event, run.isRunning, position.offset >= mark.start { return false }
+    if position.time > mark.time { return false }
+    return position.offset >= mark.end - 1 ? true : nil
   }
 }
 
@@ -45,7 +33,7 @@ extension FileAdministrator {
   }
 
   public func isDurable(_ mark: LogMark) async throws(FileOperationError) -> Bool {
-    // Each start ends with a sync, so the events of this run do not matter.
+    // Each start ends with a sync, so the events that it has found are durable.
     let (check, start) = (MarkCheck(mark: mark), service.state.withLock { $0.startOffset })
     guard mark.end < start, let partition = service.namespace.positions.first?.partition else { return false }
     do {
@@ -55,7 +43,6 @@ extension FileAdministrator {
       while true {
         for entry in try await feed.next() where entry.eventPosition.offset >= check.first {
           if let verdict = check.verdict(after: entry.event, at: entry.eventPosition) { return verdict }
-          if entry.eventPosition.offset >= start - 1 { return false }
         }
       }
     } catch {

@@ -8,6 +8,8 @@ final class OpenFile: Sendable {
   struct State: ~Copyable {
     var buffer: WriteBuffer
     var handles = 0
+    /// The last version of each stripe that was written, until a commit has made that version durable.
+    var unsynced: [UInt64: UnsyncedStripe] = [:]
     /// The service's count when the policy in the buffer was looked up.
     var policyChanges = 0
     /// True if a call has failed for lack of disks while a truncation was not committed. The `close` that follows must not commit it.

@@ -143,7 +143,7 @@ public struct RedundancyMonitor: Sendable {
 
   /// Returns the reasons why files are less safe than their policies demand, or cannot be stored.
   public func problems() async -> [String] {
-    var problems = service.refusal?.reason.map { [$0] } ?? []
+    var problems: [String] = []
     if let cause = service.logCopies?.logStop.map(EngineError.log) ?? service.namespace.refusal {
       problems.append("files cannot be changed, see `varve status`: \(cause)")
     }
@@ -157,9 +157,6 @@ public struct RedundancyMonitor: Sendable {
         problems.append(
           "\(count.counted("disk is", "disks are")) \(state.rawValue), see `varve files disk list`")
       }
-    }
-    if service.checkpointer.hasStripesInDoubt && disks.allSatisfy({ $0.state == .online }) {
-      problems.append("a disk may have lost its last writes, which are being checked and repaired")
     }
     if redundancy.lostStripes > 0 {
       problems.append(

@@ -50,44 +50,35 @@ extension Repairer {
     let listed = try await service.current(batch).filter { ids[$0.name] == $0.id }
     if listed.isEmpty { return [:] }
     let before = listed.map { service.location(of: $0.stripe, in: $0.file) }
-    var after = await change(before)
-    let written = listed.indices.filter { index in
-      if case .success(let stripe) = after[index] { stripe != before[index] } else { false }
-    }
-    if !written.isEmpty {
-      do { try await chunks.sync() } catch { for index in written { after[index] = .failure(error) } }
-    }
+    let after = await change(before)
     var relocated = Relocated()
     for index in listed.indices where after[index] == .success(before[index]) {
       relocated[listed[index].id] = .success(before[index])
     }
     let others = listed.indices.filter { relocated[listed[$0].id] == nil }
-    let commits = try await service.map(others) { [after] index in
+    let commits = try await service.map(others) { index in
       await Result { () async throws(FileOperationError) in try await commit(after[index], of: listed[index])
       }
     }
-    var (moves, isShared) = ([(before: StoredStripe, after: StoredStripe)](), false)
+    var moves: [(before: StoredStripe, after: StoredStripe)] = []
     for (index, commit) in zip(others, commits) {
       do throws(FileOperationError) {
         guard let moved = try commit.get() else { continue }
-        relocated[listed[index].id] = .success(moved.stripe)
-        moves.append((before[index], moved.stripe))
-        isShared = isShared || moved.isShared
+        relocated[listed[index].id] = .success(moved)
+        moves.append((before[index], moved))
       } catch {
         relocated[listed[index].id] = .failure(error)
       }
     }
     if moves.isEmpty { return relocated }
-    // Otherwise a rollback could give one of the files that share a stripe its former chunks back.
-    if isShared { try await service.checkpointer.sync() }
-    try await service.checkpointer.syncLog()
+    try await service.checkpointer.sync()
     _ = try await service.map(moves) { await chunks.remove($0.before, replacedBy: $0.after) }
     return relocated
   }
 
   /// Records the new disks of a stripe. Returns nil if it was replaced or removed meanwhile, which also explains a failure.
   private func commit(_ written: Result<StoredStripe, ChunkError>, of listed: ListedStripe)
-    async throws(FileOperationError) -> (stripe: StoredStripe, isShared: Bool)?
+    async throws(FileOperationError) -> StoredStripe?
   {
     let origin = listed.name.origin
     let stripe: StoredStripe
@@ -104,6 +95,6 @@ extension Repairer {
     }
     try await openFile(origin)?.remember(FileStripe(stripe))
     if isShared { service.forgetSharedStripes() }
-    return (stripe, isShared)
+    return stripe
   }
 }

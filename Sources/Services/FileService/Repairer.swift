@@ -32,8 +32,6 @@ final class RepairState: Sendable {
   let findings = LockedValue(StripeFindings())
   /// Held while `redundancy` is computed.
   let refreshing = AsyncMutex()
-  /// Held while the stripes in doubt are checked.
-  let checking = AsyncMutex()
 }
 
 /// Changes the chunks of stripes without changing their content.
@@ -49,123 +47,11 @@ struct Repairer: Sendable {
 
   // MARK: Repair
 
-  /// Repairs the stripes that the start could not check and those that a sync has left in doubt, once all disks are there.
-  func repairUnchecked() async {
-    await state.checking.lock()
-    defer { state.checking.unlock() }
-    let arrivals = chunks.diskArrivals
-    func canCheck() -> Bool {
-      !Task.isCancelled && chunks.diskArrivals == arrivals && chunks.disks.allSatisfy { $0.state == .online }
-    }
-    guard service.checkpointer.hasStripesInDoubt, canCheck() else { return }
-    let doubtful = chunks.doubtfulStripes
-    if !service.checkpointer.uncheckedStripes.isEmpty {
-      // The start has not synced the disks that were away.
-      do { try await service.writeCachedChunks() } catch {
-        return service.logger.error("syncing the disks failed", ["cause": .error(error)])
-      }
-    }
-    // Until a disk that has stalled is synced, its chunks may be in the page cache only.
-    if chunks.hasUnsyncedChunks { await service.checkpointer.run() }
-    if chunks.hasUnsyncedChunks { return }
-    for id in service.checkpointer.uncheckedStripes {
-      guard canCheck(), await repairFromDisks(id) else { return }
-    }
-    if canCheck() { service.checkpointer.uncheckedStripes = [] }
-    var checked = 0
-    for stripe in doubtful {
-      guard canCheck(), await repair(doubtful: stripe), canCheck() else { break }
-      checked += 1
-    }
-    chunks.dismissDoubts(first: checked)
-  }
-
-  /// Returns false if the stripe cannot be checked yet.
-  private func repair(doubtful stripe: StoredStripe) async -> Bool {
-    do {
-      guard let id = try await id(of: stripe) else { return true }
-      if try await hasUncommittedContent(StripeName(origin: stripe.fileID, index: stripe.index)),
-        try await service.stripe(id)?.stripe.version ?? 0 < FileStripe(stripe).version
-      {
-        return false
-      }
-      return await repairFromDisks(id)
-    } catch {
-      // The query has logged its failure.
-      return false
-    }
-  }
-
-  /// Repairs a stripe whose chunks may exist only in the kernel's cache. Returns false if it cannot be checked yet.
-  private func repairFromDisks(_ id: StripeID) async -> Bool {
-    do {
-      guard let listed = try await service.stripe(id) else { return true }
-      await chunks.dropCache(of: [service.location(of: listed.stripe, in: listed.file)])
-    } catch {
-      // The query has logged its failure.
-      return false
-    }
-    await repair(id)
-    return true
-  }
-
-  /// Returns nil if the stripe's file is gone.
-  private func id(of stripe: StoredStripe) async throws(FileOperationError) -> StripeID? {
-    try await service.read { queries throws(DatabaseError) in
-      if let holder = try await queries.holder(
-        of: stripe.fileID, index: stripe.index, version: stripe.version)
-      {
-        return holder
-      }
-      return try await queries.inode(withID: stripe.fileID).map {
-        StripeID(inode: $0.attributes.inode, index: stripe.index)
-      }
-    }
-  }
-
-  /// Writes the chunks that a stalled disk has not synced to other disks, so that an `fsync` does not cost their redundancy.
-  func repairUnsynced() async {
-    for stripe in chunks.takeUnsyncedStripes() where !Task.isCancelled {
-      // Without another disk it stays degraded until the stalled one returns.
-      guard chunks.disks.contains(where: { $0.takesWrites && !stripe.disks.contains($0.number) }) else {
-        continue
-      }
-      do {
-        guard let id = try await id(of: stripe) else { continue }
-        try await restore(id, replacesOffline: true)
-      } catch {
-        if Task.isCancelled { return }
-        service.logger.warning(
-          "replacing an unsynced chunk failed", ["file": .describing(stripe.fileID), "cause": .error(error)])
-      }
-    }
-  }
-
-  func repair(_ id: StripeID) async {
-    do throws(FileOperationError) {
-      do { try await restore(id, replacesOffline: false) } catch {
-        // The check puts the stripe on the list of damage.
-        if let listed = try await service.stripe(id) {
-          _ = try await service.issues(of: [listed], .shallow, repairs: false, replacesOffline: false)
-        }
-        throw error
-      }
-    } catch {
-      log(error, ofRepairing: id)
-    }
-  }
-
   func log(_ error: FileOperationError, ofRepairing id: StripeID) {
     if Task.isCancelled { return }
     service.logger.error(
       "repairing a stripe failed",
       ["inode": .describing(id.inode), "stripe": .describing(id.index), "cause": .describing(error)])
-  }
-
-  @discardableResult
-  func restore(_ id: StripeID, replacesOffline: Bool) async throws(FileOperationError) -> [ChunkDamage] {
-    guard let listed = try await service.stripe(id) else { return [] }
-    return try await restore([listed], replacesOffline: replacesOffline, onlyIfMissing: false)[0].get()
   }
 
   /// Restores the missing and damaged chunks of stripes, and returns those of each that are still missing.
@@ -283,7 +169,6 @@ struct Repairer: Sendable {
     let version = service.newVersion(after: listed.stripe.version)
     if try await hasUncommittedContent(listed.name) { return false }
     let stored = try await write(content, of: listed, version: version)
-    do { try await chunks.sync() } catch { throw FileOperationError(error) }
     if try await commit(FileStripe(stored), replacing: listed) { return true }
     await chunks.remove([stored])
     return false

@@ -38,6 +38,9 @@ public struct Scrubber: Sendable {
   /// The length of the part of a quick pass that runs at each interval.
   private static let quickPartSeconds = 60
 
+  /// Reading a header costs about a tenth of checking a stripe.
+  private static let headersPerStripe = 10
+
   /// The findings of a pass so far.
   private struct Pass {
     var last = StripeID.start
@@ -56,13 +59,7 @@ public struct Scrubber: Sendable {
   public func run() async {
     await withDiscardingTaskGroup { group in
       group.addTask { await runQuickPasses() }
-      group.addTask {
-        if service.chunks.isInCluster {
-          await collectAfterArrivals()
-        } else {
-          await logFailure(LeakCollector(service).run)
-        }
-      }
+      group.addTask { await collectAfterArrivals() }
       group.addTask {
         let job = PeriodicJob("files-scrub-deep", every: min(policy.interval, Self.delayMaximum), time: time)
         await job.run(logger: service.logger) { try await deepPassIfDue() }
@@ -84,9 +81,10 @@ public struct Scrubber: Sendable {
     }
   }
 
-  /// In a cluster, orphans come from a failover, and from requests to a disk that did not respond. Disks arrive after both.
+  /// Orphans come from a crash or a failover, and from requests to a disk that did not respond. Disks arrive after each of these.
   private func collectAfterArrivals() async {
-    var collected = 0
+    let mayHaveOrphans = service.chunks.isInCluster || service.state.withLock { $0.followsCrash }
+    var collected = mayHaveOrphans ? 0 : service.chunks.diskArrivals
     let job = PeriodicJob("files-orphans", every: min(policy.quickInterval, Self.delayMaximum), time: time)
     await job.run(logger: service.logger) {
       let arrivals = service.chunks.diskArrivals
@@ -144,9 +142,9 @@ public struct Scrubber: Sendable {
       issue in
       if issue.isRepaired { removed += 1 } else { kept += 1 }
     } pace: { count in
-      await pause(stripes: (count - 1) / LeakCollector.headersPerStripe + 1, bytes: 0)
+      await pause(stripes: (count - 1) / Self.headersPerStripe + 1, bytes: 0)
     }
-    if removed > 0 { service.logger.info("orphans removed", ["chunks": .int(removed)]) }
+    service.logger.info("search for orphans finished", ["removed": .int(removed)])
     if kept > 0 {
       service.logger.warning(
         "chunks found that the log does not know",
@@ -221,12 +219,6 @@ public struct Scrubber: Sendable {
     var turns = 10
     while await service.scrub.pace(bytes: bytes, secondsMinimum: seconds), service.chunks.isBusy, turns > 0 {
       turns -= 1
-    }
-  }
-
-  private func logFailure(_ work: () async throws(FileOperationError) -> Void) async {
-    do { try await work() } catch {
-      if !Task.isCancelled { service.logger.error("scrub failed", ["cause": .error(error)]) }
     }
   }
 }

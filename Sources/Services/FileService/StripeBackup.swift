@@ -120,7 +120,7 @@ package struct StripeBackup: Sendable {
     var change = ContentChange(
       file.attributes.inode, size: file.attributes.size, stripeBytes: file.stripeBytes, removedFrom: 0,
       modified: file.attributes.modified.nanoseconds)
-    change.isRollback = true
+    change.isFromBackup = true
     _ = try await service.submit(.write(change))
     change.removedFrom = nil
     for var rest in StripeIndex.ranges(from: 0) {
@@ -148,7 +148,7 @@ package struct StripeBackup: Sendable {
     // Otherwise deleted files would expire while their stripes are written.
     await service.reclaiming.lock()
     defer { service.reclaiming.unlock() }
-    try await CrashRecovery(service).skipLostNumbers(hasCrashed: false, isRecovery: true)
+    try await service.skipLostNumbers(hasCrashed: false, isRecovery: true)
     var (last, incomplete) = (StripeID.start, Set<InodeNumber>())
     // The former and the new versions. A stripe that files share is written once, and changes in all of them.
     let written = LockedValue<Set<ContentCache.Key>>([])
@@ -193,7 +193,6 @@ package struct StripeBackup: Sendable {
   package func restoreUnreadable(from content: (StoredStripe) async throws -> ByteBuffer?) async throws
     -> (restored: Int, lost: [String])
   {
-    if let refusal = service.refusal { throw refusal }
     await service.chunks.checkDisks()
     if service.state.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(service).run() }
     let suspects = damagedFiles

@@ -30,13 +30,13 @@ struct BlockTests {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(files: files)
     _ = try await fixture.write(content(10), .fourPlusTwo, path: "/first")
-    try await fixture.store.sync()
+    await fixture.store.sync()
     try files.open("/disks/foreign", [.write, .create]).close()
     var written: [StoredStripe] = []
     for index in 0..<stripes {
       written.append(try await fixture.write(content(1000), .fourPlusTwo, index: index))
     }
-    try await fixture.store.sync()
+    await fixture.store.sync()
     let after = files.afterCrash(.nothing)
     #expect(try after.exists("/disks/foreign") == syncsAll)
     let survivor = try await StoreFixture(files: after, isNew: false)

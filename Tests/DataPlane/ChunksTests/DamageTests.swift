@@ -198,8 +198,7 @@ struct DamageTests {
     for _ in 1...3 { await store.checkDisks() }
     #expect(store.disks.filter { $0.state == .offline }.map(\.number) == [DiskNumber(2), DiskNumber(5)])
     #expect(try !files.exists("/disks/2") && !files.exists("/disks/5"))
-    // This sync fails if it has writes from before the deletions. That of the repairs must succeed.
-    _ = await Result { () async throws(ChunkError) in try await store.sync() }
+    await store.sync()
     // Five disks are left: the stripe is narrower.
     let stripe = try await fixture.write(content(1000), .fourPlusTwo, index: 99)
     #expect(stripe.dataChunks == 3 && stripe.spareChunks == 2)

@@ -80,11 +80,13 @@ struct StallTests {
       await checked
     }
 
-    func write(_ index: UInt64) async throws -> StoredStripe {
+    func write(_ index: UInt64) async throws -> StoredStripe { try await writeUnsynced(index).stripe }
+
+    func writeUnsynced(_ index: UInt64) async throws -> UnsyncedStripe {
       let id = UUID(high: 1, low: 2)
       let stripe = NewStripe(
         fileID: id, folder: FolderHash.prefix(for: id), index: index, offset: index * 4096, coding: coding)
-      return try await store.write([content(1000, seed: index)], of: stripe)
+      return try await store.writeUnsynced([content(1000, seed: index)], of: stripe)
     }
 
     func has(_ chunk: Int, of stripe: StoredStripe, on disk: DiskNumber) throws -> Bool {
@@ -130,7 +132,7 @@ struct StallTests {
     let stripes = try await written + [fixture.write(12)]
     #expect(fixture.suspects == [disk] && fixture.blocked == threads)
     #expect(stripes.allSatisfy { !$0.disks.contains(disk) && $0.spareChunks == 1 })
-    try await fixture.store.sync()
+    await fixture.store.sync()
     try await fixture.thaw()
     for stripe in stripes {
       #expect(try await fixture.store.check(stripe, .deep).isEmpty)
@@ -182,11 +184,11 @@ struct StallTests {
 
   @Test func `a sync on which the content depends waits for its disks`() async throws {
     let fixture = try await Fixture(disks: 3)
-    _ = try await fixture.write(0)
+    let written = try await fixture.writeUnsynced(0)
     for disk in fixture.store.disks { fixture.freeze(disk.number) }
     let isSynced = LockedValue(false)
     async let synced: Void = {
-      try await fixture.store.sync()
+      _ = try await fixture.store.sync([written])
       isSynced.withLock { $0 = true }
     }()
     // Time that passes before a disk's thread has begun does not count against it.
@@ -194,7 +196,7 @@ struct StallTests {
     #expect(fixture.suspects.count == 3 && !isSynced.withLock { $0 })
     try await fixture.thaw()
     try await synced
-    #expect(fixture.store.syncFailures == 0 && !fixture.store.hasUnsyncedChunks)
+    #expect(fixture.store.syncFailures == 0)
   }
 
   @Test(.enabled(if: SmallDisk.isPossible, "needs root and the right to mount"))
@@ -208,22 +210,16 @@ struct StallTests {
         // Only the probe that hangs may reach its deadline, however late its thread runs.
         $0.monitoring.probeDelay = .seconds(50)
       }
-      let stripe = try await fixture.write(0)
+      let written = try await fixture.writeUnsynced(0)
       fixture.freeze(disk, [.syncFileSystem, .syncData])
-      async let synced: Void = fixture.store.sync()
+      async let synced = fixture.store.sync([written])
       try await fixture.pass(seconds: 50)
       #expect(fixture.suspects.isEmpty)
       try await fixture.pass(seconds: 6, afterBlocking: 2)
-      try await synced
-      #expect(fixture.suspects == [disk] && fixture.store.hasUnsyncedChunks)
-      #expect(fixture.store.takeUnsyncedStripes() == [stripe])
-      #expect(try await fixture.store.check(stripe, .quick).map(\.disk) == [disk])
-      try await fixture.store.sync()
-      #expect(fixture.store.hasUnsyncedChunks)
+      let durable = try await synced
+      #expect(fixture.suspects == [disk])
+      #expect(durable[0].disks == written.stripe.disks.map { $0 == disk ? nil : $0 })
       try await fixture.thaw()
-      try await fixture.store.sync()
-      #expect(!fixture.store.hasUnsyncedChunks && fixture.store.syncFailures == 0)
-      #expect(fixture.store.doubtfulStripes == [stripe])
     }
   }
 

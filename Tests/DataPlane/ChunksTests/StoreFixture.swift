@@ -46,7 +46,13 @@ struct StoreFixture {
     _ content: ByteBuffer, _ coding: StripeCoding, index: UInt64 = 0, version: UInt64 = 1,
     path: String = "/a"
   ) async throws -> StoredStripe {
-    try await store.write([content], of: newStripe(coding, index: index, version: version, path: path))
+    try await store.writeUnsynced(
+      [content], of: newStripe(coding, index: index, version: version, path: path)
+    ).stripe
+  }
+
+  func writeUnsynced(index: UInt64 = 0, path: String = "/a") async throws -> UnsyncedStripe {
+    try await store.writeUnsynced([content(1000)], of: newStripe(.fourPlusTwo, index: index, path: path))
   }
 
   var salvaged: SalvagedDisks { SalvagedDisks(store.disks.map(\.configuration.path), in: files) }

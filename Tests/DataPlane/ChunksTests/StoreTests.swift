@@ -227,7 +227,7 @@ struct StoreTests {
     for (index, stripe) in stripes.enumerated() {
       guard let chunk = stripe.disks.firstIndex(of: drained) else { continue }
       let moved = try await store.move(chunk: chunk, of: stripe)
-      try await store.sync()
+      await store.sync()
       await store.remove(stripe, replacedBy: moved)
       #expect(Set(moved.disks.compactMap(\.self)).count == 6 && !moved.disks.contains(drained))
       stripes[index] = moved

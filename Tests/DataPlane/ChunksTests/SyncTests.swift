@@ -21,12 +21,12 @@ struct SyncTests {
     }
     let lost = try await StoreFixture(files: files.afterCrash(.nothing), isNew: false)
     await #expect(throws: ChunkError.self) { try await lost.store.read(stripes[0]) }
-    try await fixture.store.sync()
+    await fixture.store.sync()
     let survivor = try await StoreFixture(files: files.afterCrash(.nothing), isNew: false)
     for stripe in stripes { #expect(try await survivor.store.check(stripe, .deep).isEmpty) }
     // Nothing is left to sync.
     let count = Self.syncs(files)
-    try await fixture.store.sync()
+    await fixture.store.sync()
     #expect(Self.syncs(files) == count)
   }
 
@@ -39,9 +39,10 @@ struct SyncTests {
       for writer in 0..<50 as Range<UInt64> {
         group.addTask {
           for index in 0..<3 as Range<UInt64> {
-            let stripe = try await fixture.write(content(50), .fourPlusTwo, index: index, path: "/\(writer)")
-            try await fixture.store.sync()
-            durable.withLock { $0.append(stripe) }
+            let stripes = try await fixture.store.sync([
+              fixture.writeUnsynced(index: index, path: "/\(writer)")
+            ])
+            durable.withLock { $0 += stripes }
           }
         }
       }
@@ -64,33 +65,34 @@ struct SyncTests {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(files: files)
     let removed = try await fixture.write(content(1000), .fourPlusTwo, index: 100)
-    try await fixture.store.sync()
+    await fixture.store.sync()
     let before = Self.syncs(files)
     await fixture.store.remove([removed])
     var stripes: [StoredStripe] = []
     for index in 0..<UInt64(count) {
       stripes.append(try await fixture.write(content(1000), .fourPlusTwo, index: index))
     }
-    try await fixture.store.sync()
+    await fixture.store.sync()
     #expect((Self.syncs(files) > before) == isWhole)
     let survivor = try await StoreFixture(files: files.afterCrash(.nothing), isNew: false)
     for stripe in stripes { #expect(try await survivor.store.check(stripe, .deep).isEmpty) }
     #expect(try await survivor.store.check(removed, .quick).count == 6)
   }
 
-  @Test func `a failed sync that loses content is an error for all callers, and not for later ones`()
-    async throws
-  {
+  @Test func `a failed sync concerns only the stripes of its round, and those for good`() async throws {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(files: files)
-    _ = try await fixture.write(content(1000), .fourPlusTwo)
+    let earlier = try await fixture.writeUnsynced(index: 0)
+    await fixture.store.sync()
+    let lost = try await fixture.writeUnsynced(index: 1)
     files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem, .syncData]))
-    await #expect(throws: ChunkError.self) { try await fixture.store.sync() }
+    await fixture.store.sync()
     files.faults.removeAll()
     await fixture.store.checkDisks()
-    _ = try await fixture.write(content(1000), .fourPlusTwo, index: 1)
-    try await fixture.store.sync()
-    #expect(fixture.store.syncFailures == 1)
+    let later = try await fixture.writeUnsynced(index: 2)
+    #expect(try await fixture.store.sync([earlier, later]) == [earlier.stripe, later.stripe])
+    await #expect(throws: ChunkError.self) { try await fixture.store.sync([lost]) }
+    #expect(fixture.store.syncFailures == 1 && fixture.store.syncRounds == 3)
   }
 
   @Test(arguments: [(2, false), (3, true)])
@@ -98,13 +100,14 @@ struct SyncTests {
     async throws
   {
     let fixture = try await StoreFixture()
-    _ = try await fixture.write(content(1000), .fourPlusTwo)
+    let written = try await fixture.writeUnsynced()
     for disk in fixture.store.disks.prefix(disks) {
       try fixture.files.removeTree(disk.configuration.path)
       try await fixture.store.initialize(disk.number)
     }
     #expect(fixture.store.disks.allSatisfy { $0.takesWrites })
-    #expect(((try? await fixture.store.sync()) == nil) == fails)
+    let durable = try? await fixture.store.sync([written])
+    #expect(durable?[0].lostChunks.count == (fails ? nil : disks))
   }
 
   @Test(arguments: [false, true])
@@ -112,7 +115,7 @@ struct SyncTests {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(files: files)
     let stripe = try await fixture.write(content(1000), .fourPlusTwo)
-    try await fixture.store.sync()
+    await fixture.store.sync()
     try files.remove(fixture.path(0, of: stripe))
     files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem, .syncData]))
     await #expect(throws: ChunkError.self) {
@@ -123,46 +126,9 @@ struct SyncTests {
       }
     }
     files.faults.removeAll()
-    try await fixture.store.sync()
+    await fixture.store.sync()
     #expect(fixture.store.syncFailures == 0)
     #expect(try await fixture.store.read(stripe).content == content(1000))
-  }
-
-  @Test func `a repair between the mounts of two disks does not put synced content in doubt`() async throws {
-    let fixture = try await StoreFixture(disks: 3)
-    let coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 4096)
-    let stripe = try await fixture.write(content(1000), coding)
-    try await fixture.store.sync()
-    try fixture.files.rename("/disks/3", to: "/away")
-    #expect(try await fixture.store.repair(stripe, replacesOffline: false) == stripe)
-    // The store finds out only now that the other disk is not the one that it has opened.
-    try fixture.files.removeTree("/disks/2")
-    try await fixture.store.initialize(DiskNumber(2))
-    try await fixture.store.sync()
-    #expect(fixture.store.syncFailures == 0 && fixture.store.doubtfulStripes.isEmpty)
-  }
-
-  @Test(.enabled(if: SmallDisk.isPossible, "needs root and the right to mount"))
-  func `one disk may fail to sync if there is parity`() async throws {
-    try await SmallDisk.withMounted(bytes: 8 << 20) { path in
-      let folder = try TemporaryFolder()
-      let files = FaultyFileSystem(wrapping: LocalFileSystem(), random: SeededRandom(seed: 1))
-      let fixture = try await StoreFixture(disks: 3, files: files, root: FilePath(folder.path)) {
-        $0.disks[0].path = FilePath(path)
-      }
-      let coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 4096)
-      _ = try await fixture.write(content(100), coding)
-      files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem], of: .path(FilePath(path))))
-      try await fixture.store.sync()
-      #expect(fixture.store.disks[0].state != .offline)
-      files.faults.removeAll()
-      await fixture.store.checkDisks()
-      _ = try await fixture.write(content(100), coding, index: 1)
-      files.faults.add(
-        FaultRule(
-          .fail(.inputOutput), on: [.syncFileSystem, .syncData], of: .containing(FilePath(folder.path).name)))
-      await #expect(throws: ChunkError.self) { try await fixture.store.sync() }
-    }
   }
 
   // MARK: Salvage

@@ -48,7 +48,7 @@ struct SnapshotTests {
         .mkdir("/d"),
         .command(.removeDeleted([before.inode])), .command(.createSnapshot("three")),
         .command(.deleteSnapshot("two")),
-        .command(.pruneSnapshots((1...10).map { InodeNumber($0) }, origins: [])))
+        .command(.pruneSnapshots((1...10).map { InodeNumber($0) })))
 
       #expect(try await tree.names(in: "/.snapshots") == ["one", "three"])
       #expect(try await tree.names(in: "/.snapshots/one") == ["d", "b", "l"])

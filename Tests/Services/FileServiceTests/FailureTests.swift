@@ -83,47 +83,6 @@ import Testing
     }
   }
 
-  @Test(
-    "No sync succeeds after one has lost content, and the next start undoes the write",
-    arguments: [
-      FileOperation.syncFileSystem, .sync,
-    ])
-  func failedSync(operation: FileOperation) async throws {
-    let fixture = try FileServiceFixture()
-    var durable: Set<String> = []
-    try await fixture.withService { service in
-      let client = service.connect(as: Self.client)
-      try await client.write(Self.content, as: "file")
-      await service.checkpoint()
-      durable = Set(fixture.chunkPaths())
-      try await client.write(ByteBuffer("torn"), as: "file")
-      fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [operation]))
-      await service.checkpoint()
-      try await recover(fixture, service)
-      await #expect(throws: FileOperationError.self) { try await client.syncDirectory(.root) }
-      let error = await #expect(throws: FileOperationError.self) { try await client.open("other") }
-      #expect(error?.number == .readOnly)
-      await service.removeUnused()
-    }
-    for path in Set(fixture.chunkPaths()).subtracting(durable) {
-      try FileManager.default.removeItem(atPath: path)
-    }
-    try await fixture.expect(Self.content, in: "file")
-  }
-
-  @Test("A read error at the start is not a torn write") func unreadableAtStart() async throws {
-    let fixture = try FileServiceFixture()
-    try await fixture.crash { service in
-      let client = service.connect(as: Self.client)
-      let handle = try await client.open("file")
-      try await client.write(Self.content, to: handle, at: 0)
-      try await client.sync(handle)
-    }
-    fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [.open], of: .suffix(".dat")))
-    try await fixture.withService { try await recover(fixture, $0) }
-    try await fixture.expect(Self.content, in: "file")
-  }
-
   @Test("Writes to many stripes are committed in parts") func manyStripes() async throws {
     let fixture = try FileServiceFixture()
     try await fixture.withService { service in

@@ -80,32 +80,4 @@ struct PatchTests {
       #expect(try await files.content(of: "file")[50_000] == 2)
     }
   }
-
-  /// - Parameter isKept: true for a write that was synced although its disks were in doubt, so that only its stripe goes back.
-  @Test(arguments: [false, true]) func `a torn stripe gives its predecessor back with the patches`(
-    isKept: Bool
-  ) throws {
-    func stripe(_ index: UInt64, version: UInt64) -> Varve_Files_V1_Stripe {
-      var stripe = Varve_Files_V1_Stripe()
-      (stripe.index, stripe.version, stripe.contentBytes) = (index, version, 4096)
-      return stripe
-    }
-    let (synced, later) = (StripeIndex.patch(ofBlock: 1, in: 0), StripeIndex.patch(ofBlock: 2, in: 0))
-    var (merge, write, history) = (
-      Varve_Files_V1_ContentWritten(), Varve_Files_V1_ContentWritten(), ContentHistory()
-    )
-    (merge.stripes, merge.replaced, merge.unpatched) = ([stripe(0, version: 3)], [stripe(0, version: 1)], [0])
-    (merge.former.removed, write.former.stripeBytes) = ([stripe(synced, version: 2)], 1 << 20)
-    write.stripes = [stripe(later, version: 4)]
-    history.add(merge, at: 1)
-    history.add(write, at: 2)
-    let rollback = try #require(
-      history.decide { _ in
-        isKept
-      } condition: {
-        $0.version == 3 ? .torn : .readable
-      }.rollback)
-    #expect(rollback.content.stripes.mapValues(\.version) == [0: 1, synced: 2])
-    #expect(rollback.discarded.map(\.version) == [3, 4])
-  }
 }

@@ -83,27 +83,20 @@ import Testing
   @Test("A stripe that is written while it is encoded again keeps the write") func concurrentWrite()
     async throws
   {
-    let (reading, begins) = AsyncStream.makeStream(of: Void.self)
-    let gate = DispatchSemaphore(value: 0)
-    let fixture = try FileServiceFixture(
-      stripeBytes: 3000, disks: 3,
-      delay: { _ in
-        begins.yield()
-        gate.wait()
-      })
+    let fixture = try FileServiceFixture(stripeBytes: 3000, disks: 3)
     let new = ByteBuffer([UInt8](repeating: 1, count: 3000))
     try await fixture.withService { service in
       try await writeNarrowFile(service)
       let listed = try #require(try await stripes(service).first)
       let client = service.connect(as: Self.client)
       let handle = try await client.open(listed.id.inode, .write, as: .root).handle
-      fixture.files.faults.add(FaultRule(.slow(.seconds(1)), on: [.syncFileSystem], at: .call(1)))
-      async let isRecoded = Repairer(service).recode(listed)
-      for await _ in reading { break }
-      try await client.write(new, to: handle, at: 0)
-      try await service.commit(try #require(service.openFile(listed.id.inode)))
-      gate.signal()
-      #expect(try await !isRecoded)
+      let isRecoded = try await Repairer(service).replace(listed) { version throws(FileOperationError) in
+        let recoded = try await Repairer(service).write(Self.content, of: listed, version: version)
+        try await client.write(new, to: handle, at: 0)
+        try await client.flush(handle)
+        return recoded
+      }
+      #expect(!isRecoded)
       try await client.close(handle)
       await service.checkpoint()
       #expect(try await client.content(of: "file") == new)
@@ -124,8 +117,6 @@ import Testing
         await monitor.problems().contains { $0.hasPrefix("3 stripes lack chunks and 3 may not survive") })
       #expect(monitor.redundancy.unprotected.bytes == 3000)
       #expect(try await Rebuilder(service).improve())
-      // The disk was removed before its chunks were synced.
-      await Repairer(service).repairUnchecked()
       #expect(await monitor.problems() == [])
       #expect(monitor.redundancy.bySpareDisks[1]?.stripes == 3 && monitor.redundancy.narrowStripes == 3)
       #expect(try await client.content(of: "file") == Self.content)

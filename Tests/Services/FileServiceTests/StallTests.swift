@@ -1,5 +1,4 @@
 import Core
-import Database
 import Disk
 import FileInterface
 import FilesTestKit
@@ -15,7 +14,7 @@ import Testing
 
 struct StallTests {
   @Test(
-    "Chunks that a stalled disk has not synced are not recorded as synced, and move to another disk",
+    "Chunks that a stalled disk has not synced are left out of the event, and rebuilt on another disk",
     .enabled(if: SmallDisk.isPossible, "needs root and the right to mount"))
   func unsyncedChunks() async throws {
     try await SmallDisk.withMounted(bytes: 8 << 20) { path in
@@ -33,21 +32,21 @@ struct StallTests {
       let content = ByteBuffer([UInt8](repeating: 7, count: 4000))
       try await fixture.withService { service in
         let chunks = service.chunks
-        func syncedOffset() async throws -> Int64 {
-          try await service.read { queries throws(DatabaseError) in try await queries.syncedOffset() }
-        }
         func usesStalledDisk() async throws -> Bool {
           try await service.batch(after: .start).contains { $0.stripe.disks.contains(stalled.rawValue) }
         }
-        try await service.connect(as: UUID(high: 0, low: 1)).write(content, as: "file")
-        #expect(try await usesStalledDisk())
-        let before = try await syncedOffset()
+        let client = service.connect(as: UUID(high: 0, low: 1))
+        let handle = try await client.createAndOpen(
+          NewNode(.file, mode: 0o600), as: ByteBuffer("file"), in: .root, .write, as: .root
+        ).handle
+        try await client.write(content, to: handle, at: 0)
+        try await client.file(of: handle).awaitStoring()
         gate.enter()
         defer { gate.leave() }
         for pattern in [PathPattern.path(FilePath(path)), .inside(FilePath(path))] {
           fixture.files.faults.add(FaultRule(.slow(.seconds(1)), of: pattern))
         }
-        async let synced: Void = service.checkpoint()
+        async let closed: Void = client.close(handle)
         let others = chunks.state.withLock { $0.disks }.filter { $0.key != stalled }.values
         try await waitUntil {
           // Time stands still while another disk works, so that it is never late.
@@ -55,10 +54,10 @@ struct StallTests {
           if areIdle && blocked.withLock({ $0 > 0 }) { time.advance(by: .milliseconds(200)) }
           return chunks.disks[0].isStalled
         }
-        await synced
-        #expect(try await syncedOffset() == before)
-        await Repairer(service).repairUnsynced()
+        try await closed
         #expect(try await !usesStalledDisk())
+        #expect(try await service.batch(after: .start).contains { $0.stripe.disks.contains(0) })
+        try await Rebuilder(service).improve(balances: false)
         for listed in try await service.batch(after: .start) {
           #expect(try await chunks.check(service.location(of: listed.stripe, in: listed.file), .deep).isEmpty)
         }

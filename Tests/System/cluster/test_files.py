@@ -354,7 +354,7 @@ def test_a_recovered_cluster_reads_files_whose_merge_or_append_its_log_lacks(fol
 
 
 @with_mounts
-def test_node_with_unchecked_writes_or_its_own_mount_cannot_found_a_cluster(folder):
+def test_node_that_has_crashed_founds_a_cluster_but_not_with_its_own_mount(folder):
     settings = {"files.parity_chunks": 1, "files.checkpoint_interval": "1h", "files.mounts": ["own"]}
     with FilesCluster(folder, 1, settings, fails_over=True) as cluster:
         [node] = cluster.nodes
@@ -364,8 +364,6 @@ def test_node_with_unchecked_writes_or_its_own_mount_cannot_found_a_cluster(fold
         init = ["cluster", "init", "lake", "--advertise", node.address]
         assert "run `varve mount`" in node.run(*init, *node.arguments(), code=BAD_CONFIGURATION).stderr
         del node.settings["files.mounts"]
-        assert "not checked after a failure" in node.run(*init, *node.arguments(), code=BAD_DATA).stderr
-        node.start().stop()
         assert cluster.start().retrieve("/file") == b"unsynced"
 
 

@@ -55,7 +55,7 @@ def test_a_chunk_that_a_readable_stripe_lacks_is_kept(folder):
     chunks = node.chunks()
     node.settings["files.scrub.interval"] = "1s"
     node.start()
-    node.wait_until("the scrub", lambda: node.lines("chunks found that the log does not know") or node.lines("orphans removed"))
+    node.wait_for_lines("search for orphans finished")
     assert node.chunks() == chunks
     node.files("verify", code=ISSUES_FOUND)
     node.wait_until("the health", lambda: "1 disk is offline" in health(node), ignoring=OSError)

@@ -12,7 +12,7 @@ import pytest
 
 from ..harness import PATIENCE, run, wait
 from .files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, ISSUES_FOUND, TRY_LATER, FilesNode, delete_disk, read, write
-from .packs import LARGE_STRIPES, UNPACKED, tear_chunk
+from .packs import LARGE_STRIPES, UNPACKED
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -350,6 +350,8 @@ def test_scrubbing_repairs_damage_and_finds_orphans(folder):
         node.stop()
         for number, path in enumerate(node.chunks("d0")):
             (corrupt if number % 2 else os.unlink)(path)
+        # The next start cannot confirm its log, which may therefore have lost the unknown file.
+        node.remove_log_copies()
     for path, content in orphans.items():
         os.utime(write(path, content), (1, 1))
     with start(folder, 4, FAST_CHECKS | {"files.scrub.interval": "1s"} | LARGE_STRIPES) as node:
@@ -359,39 +361,6 @@ def test_scrubbing_repairs_damage_and_finds_orphans(folder):
         assert node.files("verify", "--deep", code=None).count("OrphanedChunk") == 3
         node.files("repair", "--orphans")
         finish(node, files)
-
-
-def test_torn_writes_are_rolled_back(folder):
-    """After a power failure the log has events whose chunks were lost. Each file is as it was at the last sync."""
-    old, new = randbytes(2 * STRIPE), randbytes(3 * STRIPE)
-    with start(folder, 3, {"files.checkpoint_interval": "1h"}) as node:
-        path = write(f"{folder}/mnt/file", old)
-        node.stop()
-        durable = set(node.chunks())
-        node.start()
-        for content in (randbytes(2 * STRIPE), new):
-            with open(path, "r+b") as file:
-                file.write(content)
-        write(f"{folder}/mnt/new", new)
-        node.kill()
-        written = set(node.chunks())
-        for chunk in written - durable:
-            # The first stripe of each file reached all disks, and the others only the last one.
-            if "chunk_0_" not in chunk and "/d2/" not in chunk:
-                tear_chunk(chunk)
-        # Nothing is given up while only the disks that are away could show a tear.
-        for disk in ("d0", "d1"):
-            os.rename(f"{folder}/{disk}", f"{folder}/away-{disk}")
-        assert node.start().lines("torn write rolled back") == [], "rollbacks without the disks"
-        node.stop()
-        for disk in ("d0", "d1"):
-            os.rename(f"{folder}/away-{disk}", f"{folder}/{disk}")
-        assert [line["path"] for line in node.start().lines("torn write rolled back")] == ["/file", "/new"]
-        # The rollback writes no chunks that a second failure could tear.
-        assert set(node.chunks()) <= written
-        node.kill()
-        assert node.start().lines("torn write rolled back") == []
-        finish(node, {"file": old, "new": b""})
 
 
 def test_replaced_disks_that_return_are_merged_with_their_replacements(folder):

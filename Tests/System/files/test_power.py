@@ -4,13 +4,13 @@ import concurrent.futures
 import contextlib
 import ctypes
 import errno
-import json
 import os
 import random
 import shutil
+import sys
 import threading
-import time
 from random import randbytes
+from subprocess import PIPE, Popen
 
 import pytest
 
@@ -19,7 +19,7 @@ from ..harness.disks import LoopDisk, cut_power
 from ..mount.unsynced import UnsyncedTree
 from . import watchdog
 from .files_node import ISSUES_FOUND, FilesNode, read, write
-from .packs import LARGE_STRIPES, UNPACKED, packed_chunks, read_chunk, tear_chunk
+from .packs import LARGE_STRIPES, UNPACKED, packed_chunks, read_chunk
 from .test_http_clients import KEYS, Client
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -32,7 +32,7 @@ SETTINGS = {
     "files.mounts": ["mnt"],
     "files.checkpoint_interval": "1h",
 }
-# By default the log syncs after a second, which would save the events that a test wants to lose.
+QUICK_COLLECTION = {"files.scrub.quick_interval": "1s", "files.scrub.stripes_per_second": 100_000}
 AT_FDCWD, RENAME_EXCHANGE = -100, 2
 
 
@@ -140,7 +140,7 @@ def outcome(path, old, new):
 def test_power_cut_leaves_the_old_or_the_new_file(folder):
     machine, control = Machine(folder), LoopDisk(folder / "ext4")
     node, data, disks = machine.node.start(), machine.data, machine.disks
-    for ahead in ([data], [data, disks[0]], [data, *disks[1:]], []):
+    for ahead in ([data], disks, []):
         old, new = randbytes(2 * STRIPE + 100), randbytes(3 * STRIPE + 5)
         saves = {f"{machine.mount}/{save.__name__}": save for save in (WAYS if data in ahead else WAYS_OF_EXT4)}
         saves |= {f"{control.path}/{save.__name__}": save for save in WAYS_OF_EXT4}
@@ -156,13 +156,12 @@ def test_power_cut_leaves_the_old_or_the_new_file(folder):
         outcomes = {path: outcome(path, old, new) for path in saves}
         assert {path: found for path, found in outcomes.items() if found not in ("old", "new")} == {}
         assert [path for path in saves if outcomes[path] == "old" and os.stat(path).st_mtime_ns != times[path]] == []
-        # The result of the rollback is durable before anyone sees it.
+        if data in ahead:
+            assert {outcomes[path] for path in saves if path.startswith(str(machine.mount))} == {"new"}
+        # The result is durable before anyone sees it.
         machine.cut()
         node.start()
         assert {path: outcome(path, old, new) for path in saves} == outcomes
-        # Neither of them is to sync in the middle of the next save.
-        node.wait_for_lines("leaked chunks removed")
-        node.files("repair")
     node.verify_and_stop()
 
 
@@ -197,20 +196,16 @@ def test_power_cut_undoes_nothing_that_was_synced(folder):
         machine.cut([machine.data])
         node.start()
         assert outcome(path, synced, later) in ("old", "new"), save.__name__
-    node.files("repair")
     node.verify_and_stop()
 
 
-@pytest.mark.needs("loop")
-def test_file_with_more_stripes_than_an_event_lists_is_old_or_new(folder):
-    machine = Machine(folder, {"files.stripe": 4096})
-    node, path = machine.node.start(), f"{machine.mount}/file"
-    old = randbytes(1001 * 4096)
-    with_fsync(path, old)
-    by_truncation(path, b"new")
-    machine.cut([machine.data])
-    node.start()
-    assert outcome(path, old, b"new") in ("old", "new")
+def begin_save(node, path, content):
+    """Returns a descriptor through which full stripes were written, but not committed."""
+    # A program that the test starts would close an inherited descriptor, and so commit the file.
+    count, descriptor = len(node.chunks("d*/chunks")), os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+    os.write(descriptor, content)
+    node.wait_until("the chunks", lambda: len(node.chunks("d*/chunks")) == count + 3 * len(content) // STRIPE)
+    return descriptor
 
 
 def sync_directory(path):
@@ -225,37 +220,20 @@ def sync_directory(path):
 def test_power_cut_of_some_disks_leaves_the_old_or_the_new_file(folder):
     machine = Machine(folder)
     node, failing = machine.node.start(), machine.disks[:2]
-
-    def check_disks():
-        for _ in range(3):
-            node.files("disk", "list")
-
-    def mount_again():
-        for disk in failing:
-            disk.remount(lazily=True)
-
-    for steps in ([check_disks, mount_again, check_disks], [mount_again], []):
-        old, new = randbytes(2 * STRIPE + 100), randbytes(3 * STRIPE + 5)
-        paths = {save: write(f"{machine.mount}/{save.__name__}", old) for save in WAYS}
-        sync_directory(machine.mount)
-        for save, path in paths.items():
-            save(path, new)
-        cut_power(failing)
-        for step in steps:
-            step()
-        for _ in range(3):
-            with pytest.raises(OSError, match="Input/output"):
-                sync_directory(machine.mount)
-        assert "restart the node" in node.run("files", "health-check", code=None).stderr
-        node.wait_for_lines("disks have lost unsynced writes")
-        node.stop()
-        if not steps:
-            mount_again()
-        node.start()
-        assert {outcome(path, old, new) for path in paths.values()} <= {"old", "new"}
-        # Neither of them is to sync in the middle of the next save.
-        node.wait_for_lines("leaked chunks removed")
-        node.files("repair")
+    path, old, new = machine.mount / "file", randbytes(2 * STRIPE + 100), randbytes(3 * STRIPE)
+    closed = [write(f"{machine.mount}/{save.__name__}", old) for save in WAYS]
+    for save, name in zip(WAYS, closed, strict=True):
+        save(name, new)
+    descriptor = begin_save(node, write(path, old), new)
+    cut_power(failing)
+    with pytest.raises(OSError, match="Input/output"):
+        os.close(descriptor)
+    node.wait_for_lines("written content discarded", path="/file")
+    for disk in failing:
+        disk.remount(lazily=True)
+    node.files("repair")
+    with_fsync(machine.mount / "other", new)
+    assert node.retrieve("/file") == old and {read(name) for name in closed} == {new}
     node.verify_and_stop()
 
 
@@ -275,13 +253,14 @@ def test_power_cut_of_disks_that_loses_no_content_needs_no_restart(folder):
 
 
 @pytest.mark.needs("loop")
-@pytest.mark.parametrize("course", ["stop", "kill", "recover", "late return"])
+@pytest.mark.parametrize("course", ["stop", "recover", "late return"])
 def test_chunks_that_a_sync_went_around_are_repaired_after_a_restart(folder, course):
     machine = Machine(folder)
     node, failing, content = machine.node.start(), machine.disks[0], randbytes(3 * STRIPE)
     sync_directory(machine.mount)
-    write(machine.mount / "file", content)
+    descriptor = begin_save(node, machine.mount / "file", content)
     cut_power([failing])
+    os.close(descriptor)
     sync_directory(machine.mount)
     with_fsync(f"{machine.mount}/later", content)
     if course == "stop":
@@ -297,46 +276,14 @@ def test_chunks_that_a_sync_went_around_are_repaired_after_a_restart(folder, cou
         for entry in machine.data.path.iterdir():
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
         node.recover()
-    elif course == "late return":
+    if course == "late return":
         node.files("disk", "list")
-        node.wait_until("the repair", lambda: node.run("files", "health-check", code=None).returncode == 0)
-        node.stop()
     else:
-        node.start().stop()
+        node.start()
+    node.wait_until("the repair", lambda: node.run("files", "health-check", code=None).returncode == 0)
+    node.stop()
     machine.disks[1].unmount()
     assert node.start().retrieve("/file") == content
-
-
-@pytest.mark.needs("loop")
-@pytest.mark.parametrize(
-    "command", ["chmod 644 private/file", "chown 1000 private/file", "setfacl -m u:1000:r private/file", "mv private/file ."]
-)
-def test_a_rollback_does_not_show_old_content_to_new_readers(folder, command):
-    machine = Machine(folder)
-    machine.node.start()
-    (machine.mount / "private").mkdir(0o700)
-    with_fsync(f"{machine.mount}/private/file", b"secret")
-    (machine.mount / "private/file").chmod(0o600)
-    by_truncation(f"{machine.mount}/private/file", b"public")
-    run(command.split(), cwd=machine.mount)
-    machine.cut(ahead=[machine.data])
-    machine.node.start()
-    assert [read(path) for path in machine.mount.rglob("file")] == [b"public"]
-
-
-@pytest.mark.needs("loop")
-@pytest.mark.parametrize("move", [os.rename, os.link])
-def test_a_rollback_does_not_bring_back_a_name_with_the_permissions_of_another_directory(folder, move):
-    machine = Machine(folder)
-    node, path, hidden = machine.node.start(), machine.mount / "file", machine.mount / "private/file"
-    hidden.parent.mkdir(0o700)
-    write(path, b"secret").chmod(0o600)
-    sync_directory(machine.mount)
-    move(path, hidden)
-    by_rename(path, b"public")
-    hidden.chmod(0o644)
-    machine.cut(ahead=[machine.data])
-    assert node.start().retrieve("/file") == b"public"
 
 
 @pytest.mark.needs("loop")
@@ -368,22 +315,6 @@ def test_a_copy_that_sets_the_mode_first_leaves_the_old_or_the_new_file(folder):
 
 
 @pytest.mark.needs("loop")
-def test_a_start_corrects_markers_from_the_future_which_would_excuse_torn_writes(folder):
-    machine = Machine(folder)
-    node, path = machine.node.start(), f"{machine.mount}/file"
-    with_fsync(path, b"old")
-    node.stop()
-    markers = list(folder.glob("d*/**/.wormfs_disk.json"))
-    assert len(markers) == 3
-    for marker in markers:
-        fields = json.loads(marker.read_text())
-        del fields["checksum"]
-        marker.write_text(json.dumps(fields | {"empty_at_ms": fields["empty_at_ms"] + 86_400_000}))
-    node.start()
-    assert all(json.loads(marker.read_text())["empty_at_ms"] <= time.time() * 1000 for marker in markers)
-
-
-@pytest.mark.needs("loop")
 def test_a_save_that_finds_the_disks_failed_leaves_the_old_file(folder):
     machine = Machine(folder)
     node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * STRIPE)
@@ -395,47 +326,9 @@ def test_a_save_that_finds_the_disks_failed_leaves_the_old_file(folder):
     assert node.start().retrieve("/file") == old
 
 
-@pytest.mark.needs("loop")
-def test_a_disk_that_a_start_has_lacked_is_synced_when_it_returns(folder):
-    machine = Machine(folder)
-    node, late, content = machine.node.start(), machine.disks[0], randbytes(3 * STRIPE)
-    sync_directory(machine.mount)
-    write(machine.mount / "file", content)
-    node.kill()
-    watchdog.abort_mounts(machine.mount)
-    # Hidden, because unmounting would sync it.
-    run(["mount", "-t", "tmpfs", "tmpfs", late.path])
-    node.start()
-    run(["umount", late.path])
-    node.files("disk", "list")
-    node.wait_until("the repair", lambda: node.run("files", "health-check", code=None).returncode == 0)
-    machine.cut()
-    machine.disks[1].unmount()
-    assert node.start().retrieve("/file") == content
-
-
 def lose_chunk(disk, chunk):
     record = packed_chunks(disk.path / "chunks").get(chunk)
     disk.lose_write(*((record.pack, record.offset) if record else (chunk,)))
-
-
-@pytest.mark.needs("loop")
-@pytest.mark.parametrize("stripe", [UNPACKED, STRIPE])
-def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder, stripe):
-    machine = Machine(folder, settings={"files.stripe": stripe})
-    node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * stripe)
-    with_fsync(path, old)
-    # The new chunks then have a pack of their own.
-    node.stop()
-    durable = set(node.start().chunks("d*/chunks"))
-    in_place(path, randbytes(2 * stripe))
-    node.kill()
-    watchdog.abort_mounts(machine.mount)
-    for disk in machine.disks[:2]:
-        for chunk in set(node.chunks(f"{disk.path.name}/chunks")) - durable:
-            lose_chunk(disk, chunk)
-    assert node.start().retrieve("/file") == old
-    node.verify_and_stop()
 
 
 @pytest.mark.needs("loop")
@@ -459,7 +352,7 @@ def test_closed_files_that_a_failed_log_has_lost_can_be_salvaged(folder):
     (log.path / "log").mkdir()
     (folder / "data").mkdir()
     (folder / "data/log").symlink_to(log.path / "log")
-    with stop_timed_syncs(start(folder)).start() as node:
+    with stop_timed_syncs(start(folder, QUICK_COLLECTION)).start() as node:
         mount, old, new = folder / "mnt", randbytes(2 * STRIPE), randbytes(2 * STRIPE)
         with_fsync(mount / "changed", old)
         in_place(mount / "changed", new)
@@ -471,17 +364,15 @@ def test_closed_files_that_a_failed_log_has_lost_can_be_salvaged(folder):
             node.kill()
             watchdog.abort_mounts(mount)
             log.remount()
-            node.start().wait_for_lines("leaked chunks removed")
-            if is_first:
-                assert len(node.lines("the log may have lost a write")) == 2
+            node.start().wait_for_lines("search for orphans finished")
+            assert bool(node.lines("the log may have lost writes")) == is_first
             assert contents(node) == {"changed": old}
             log.sync()
         node.stop()
         assert node.salvage() == {"complete": {new, new[1:]}}
-        node.start().wait_until("the marks to be removed", lambda: not list(folder.glob("d?/log-copy/log-failed")))
 
 
-# Without real disks, so that the test decides which chunks are lost
+# Crashes and remote mounts
 
 
 def start(folder, settings=None):
@@ -489,160 +380,8 @@ def start(folder, settings=None):
     return FilesNode.with_disks(folder, 3, SETTINGS | (settings or {})).start()
 
 
-def save_in_all_ways(node):
-    """Returns the old and the new content, and the chunks of the new one. The node is killed."""
-    old, new = randbytes(2 * STRIPE + 100), randbytes(3 * STRIPE)
-    for save in WAYS:
-        write(f"{node.folder}/mnt/{save.__name__}", old)
-    run(["sync", node.folder / "mnt"])
-    durable = set(node.chunks())
-    for save in WAYS:
-        save(f"{node.folder}/mnt/{save.__name__}", new)
-    node.kill()
-    return old, new, set(node.chunks()) - durable
-
-
 def contents(node):
     return {name: read(node.folder / "mnt" / name) for name in os.listdir(node.folder / "mnt")}
-
-
-def test_one_torn_stripe_undoes_the_whole_save_once_the_disks_are_there(folder):
-    with start(folder, {"files.keep_deleted": "1s"}) as node:
-        old, _, chunks = save_in_all_ways(node)
-        for chunk in chunks:
-            if "chunk_1_" in chunk and "/d2/" not in chunk:
-                tear_chunk(chunk)
-        for disk in ("d0", "d1"):
-            os.rename(folder / disk, folder / f"away-{disk}")
-        node.settings["files.checkpoint_interval"] = "100ms"
-        node.start().wait_for_lines("a write may be torn", path="/by_rename")
-        assert node.lines("torn write rolled back") == []
-        for change in (lambda path: open(path, "w"), os.remove, lambda path: os.rename(path, f"{path}.new")):
-            with pytest.raises(OSError, match="Read-only"):
-                change(folder / "mnt/by_rename")
-        assert "files are read-only" in node.run("files", "health-check", code=None).stderr
-        assert "files are read-only" in node.run("files", "disk", "retire", "d2", code=None).stderr
-        for replacing in (["repair"], ["disk", "add", "d0", str(folder / "d0")]):
-            assert "files are read-only" in node.run("files", *replacing, code=None).stderr
-        assert not (folder / "d0").exists()
-        node.stop()
-        for disk in ("d0", "d1"):
-            os.rename(folder / f"away-{disk}", folder / disk)
-        node.start()
-        assert contents(node) == {save.__name__: old for save in WAYS}
-        assert {line["path"] for line in node.lines("torn write rolled back")} == {f"/{save.__name__}" for save in WAYS}
-        node.verify_and_stop()
-
-
-def test_a_save_that_is_torn_on_one_disk_while_another_is_away_waits_for_that_disk(folder):
-    with start(folder) as node:
-        old, new, chunks = save_in_all_ways(node)
-        for chunk in chunks:
-            if "/d1/" in chunk:
-                tear_chunk(chunk)
-        os.rename(folder / "d0", folder / "away")
-        node.start().wait_for_lines("a write may be torn")
-        assert node.lines("torn write rolled back") == []
-        node.stop()
-        os.rename(folder / "away", folder / "d0")
-        assert contents(node.start()) == {save.__name__: new for save in WAYS} | {"with_backup~": old}
-
-
-def test_a_rollback_leaves_no_synced_file_without_a_name(folder):
-    courses = {
-        "mv in/doc doc; rmdir in; sed -i 1d doc": "doc",
-        "ln in/doc doc; rm in/doc; sed -i 1d doc; sed -i 1d doc": "doc",
-        "mv in/doc doc; sed -i 1d doc": "in/doc",
-        "sed -i 1d in/doc; mv in/doc .; rmdir in": None,
-        "mv in/doc doc; sed 1d doc > new; rm doc; mv new doc": None,
-        "mv in/doc other; rmdir in; sed -i 1d other": None,
-        "touch in/new; echo x >> in/doc; mv in/doc in/new; mkdir in/doc": None,
-    }
-    with start(folder) as node:
-        mount = folder / "mnt"
-        for number, course in enumerate(courses):
-            write(mount / f"{number}/in/doc", f"1\n2\n{course}")
-            write(mount / f"{number}/other", "other")
-        sync_directory(mount)
-        durable = set(node.chunks())
-        for number, course in enumerate(courses):
-            run(["sh", "-ec", course], cwd=mount / str(number))
-        node.kill()
-        for chunk in set(node.chunks()) - durable:
-            tear_chunk(chunk)
-        node.start()
-        rescued = [mount / line["path"][1:] for line in node.lines("a file cannot get its name back")]
-        for number, (course, name) in enumerate(courses.items()):
-            paths = [mount / f"{number}/{name}"] if name else rescued
-            assert f"1\n2\n{course}" in [path.read_text() for path in paths]
-        node.verify_and_stop()
-
-
-def tear(folder, node):
-    """Returns the synced content of files whose later saves are torn on d0 and d1."""
-    old, _, chunks = save_in_all_ways(node)
-    for chunk in chunks:
-        if chunk.startswith((f"{folder}/d0/", f"{folder}/d1/")):
-            tear_chunk(chunk)
-    return {save.__name__: old for save in WAYS}
-
-
-def test_files_go_back_to_their_synced_content_when_the_missing_disks_are_given_up(folder):
-    with start(folder) as node:
-        synced = tear(folder, node)
-        for disk in ("d0", "d1"):
-            os.rename(folder / disk, folder / f"away-{disk}")
-        node.start().wait_for_lines("a write may be torn")
-        for disk in ("d0", "d1"):
-            node.run("files", "disk", "retire", disk, "--force", "--accept-loss", code=None)
-        assert "files are read-only" in node.run("files", "disk", "add", "d0", str(folder / "d0"), code=None).stderr
-        node.stop()
-        os.mkdir(node.start().folder / "mnt/new")
-        os.rmdir(folder / "mnt/new")
-        for disk in ("d0", "d1"):
-            os.rename(folder / f"away-{disk}", folder / disk)
-            node.files("disk", "add", disk, str(folder / disk), "--min-free=0")
-        assert contents(node) == synced
-
-
-@pytest.mark.parametrize("empty_at", ["as written", "unknown", "in the future"])
-def test_disks_that_were_copied_without_their_times_are_rolled_back(folder, empty_at):
-    with start(folder) as node:
-        synced = tear(folder, node)
-        for marker in folder.glob("d?/.wormfs_disk.json"):
-            fields = json.loads(marker.read_text())
-            del fields["checksum"]
-            if empty_at == "unknown":
-                fields.pop("empty_at_ms", None)
-            elif empty_at == "in the future":
-                fields["empty_at_ms"] = 1 << 50
-            marker.write_text(json.dumps(fields))
-        assert contents(node.start()) == synced
-
-
-def test_the_start_writes_the_markers_again_that_a_rollback_needs(folder):
-    with start(folder) as node:
-        synced = tear(folder, node)
-        write(folder / "d0/.wormfs_disk.json", "damaged")
-        os.remove(folder / "d1/.wormfs_disk.json")
-        assert contents(node.start()) == synced
-        node.verify_and_stop()
-
-
-@pytest.mark.parametrize("is_away_at_first", [False, True])
-def test_chunks_that_are_torn_on_one_disk_are_repaired_by_the_start(folder, is_away_at_first):
-    with start(folder) as node:
-        old, new, chunks = save_in_all_ways(node)
-        for chunk in chunks:
-            if "/d0/" in chunk:
-                tear_chunk(chunk)
-        if is_away_at_first:
-            os.rename(folder / "d0", folder / "away")
-            node.start().stop()
-            os.rename(folder / "away", folder / "d0")
-        node.start().stop()
-        shutil.rmtree(folder / "d1")
-        assert contents(node.start()) == {save.__name__: new for save in WAYS} | {"with_backup~": old}
 
 
 @contextlib.contextmanager
@@ -688,45 +427,29 @@ def fsync_fails(path):
     return False
 
 
-@pytest.mark.parametrize("by_command", [False, True])
-def test_fsync_of_a_remote_mount_fails_after_a_rollback(folder, by_command):
-    with start(folder) as node, remote_mount(node) as (remote, _):
-        old = randbytes(2 * STRIPE)
-        with_fsync(remote / "file", old)
-        durable = set(node.chunks())
-        with open(remote / "file", "r+b", buffering=0) as file:
-            file.write(randbytes(2 * STRIPE))
-            os.close(os.dup(file.fileno()))
-            node.kill()
-            for chunk in set(node.chunks()) - durable:
-                tear_chunk(chunk)
-            if by_command:
-                node.files("repair")
-            assert node.start().retrieve("/file") == old
-            with pytest.raises(OSError, match="Input/output"):
-                os.fsync(file.fileno())
-
-
-def test_save_that_continues_on_a_remote_mount_fails_after_a_rollback(folder):
-    with start(folder) as node, remote_mount(node) as (remote, _):
+@pytest.mark.needs("loop")
+def test_save_that_continues_on_a_remote_mount_fails_after_a_power_cut(folder):
+    machine = Machine(folder)
+    with stop_timed_syncs(machine.node) as node, remote_mount(node.start()) as (remote, _):
         old, part = randbytes(2 * STRIPE), randbytes(STRIPE)
+        write(remote / "renamed.tmp", b"")
         for name in ("renamed", "appended", "closed", "saved again"):
             with_fsync(remote / name, old)
-        durable = set(node.chunks())
         for name in ("renamed.tmp", "appended", "saved again"):
             write(remote / name, part)
-        descriptor = os.open(remote / "closed", os.O_WRONLY)
-        os.write(descriptor, part)
+        # With a descriptor of this process, each program that the cut starts would flush the file, and wait for the node.
+        command = (
+            "import os; file = os.open('remote/closed', os.O_WRONLY); os.write(file, bytes(100)); input('.'); os.close(file)"
+        )
+        writer = Popen([sys.executable, "-Suc", command], cwd=folder, stdin=PIPE, stdout=PIPE, stderr=PIPE)
+        assert writer.stdout.read(1) == b"."
         # This has the mount store the write, as it does by itself within seconds.
         os.truncate(remote / "closed", len(old))
-        node.kill()
-        for chunk in set(node.chunks()) - durable:
-            tear_chunk(chunk)
+        machine.cut()
         node.start()
         with pytest.raises(OSError, match="Input/output"):
             os.rename(remote / "renamed.tmp", remote / "renamed")
-        with pytest.raises(OSError, match="Input/output"):
-            os.close(descriptor)
+        assert b"Input/output" in writer.communicate(b"\n", PATIENCE)[1]
         with open(remote / "appended", "ab", buffering=0) as file:
             with pytest.raises(OSError, match="Input/output"):
                 file.write(part)
@@ -748,9 +471,6 @@ def test_fsync_of_a_remote_mount_fails_once_if_the_log_has_lost_its_changes(fold
             write(remote / "spared", b"kept")
             end()
             node.start()
-            if end == node.kill:
-                # Otherwise the next run goes on with it, and may sync the changes that the cut is to lose.
-                node.wait_for_lines("leaked chunks removed")
             assert not fsync_fails(remote / "spared") and not fsync_fails(remote)
         assert "may have lost" not in client.output()
 
@@ -770,10 +490,12 @@ def test_fsync_of_a_remote_mount_fails_once_if_the_log_has_lost_its_changes(fold
 
 def test_killed_node_undoes_nothing(folder):
     with start(folder) as node:
-        old, new, _ = save_in_all_ways(node)
+        old, new = randbytes(2 * STRIPE + 100), randbytes(3 * STRIPE)
+        for save in WAYS:
+            save(write(f"{folder}/mnt/{save.__name__}", old), new)
+        node.kill()
         node.start()
         assert contents(node) == {save.__name__: new for save in WAYS} | {"with_backup~": old}
-        assert node.lines("torn write rolled back") == []
         node.verify_and_stop()
 
 
@@ -798,7 +520,8 @@ def test_chunks_that_a_crash_has_leaked_are_removed(folder):
         node.kill()
         with pytest.raises(OSError):
             os.close(descriptor)
-        node.start().wait_for_lines("leaked chunks removed")
+        node.settings |= QUICK_COLLECTION
+        node.start().wait_for_lines("search for orphans finished")
         assert len(node.chunks()) == 4 * 3 + len(unknown)
         assert set(unknown) <= set(node.chunks())
         assert contents(node) == files
@@ -820,7 +543,8 @@ def test_chunks_that_are_newer_than_a_backup_are_not_taken_for_leaks(folder):
         node.start().stop()
         # This crash starts a collection, whose end the test can wait for.
         node.start().kill()
-        node.start().wait_for_lines("leaked chunks removed")
+        node.settings |= QUICK_COLLECTION
+        node.start().wait_for_lines("search for orphans finished")
         node.stop()
         assert node.salvage() == {"complete": {content}}
 
@@ -837,7 +561,7 @@ def test_power_cuts_at_random_moments(folder, seed, series, duration):
     node = machine.node.start()
     trees = [UnsyncedTree(machine.mount / f"worker-{number}", f"{seed} {number}") for number in range(3)]
     run(["sync", machine.mount])
-    cuts, rollbacks = duration(8, 125), 0
+    cuts = duration(8, 125)
 
     def work(tree, done):
         try:
@@ -873,11 +597,6 @@ def test_power_cuts_at_random_moments(folder, seed, series, duration):
             threading.Event().wait(rng.random() * 0.5)
             cut()
         node.start()
-        rollbacks += len(node.lines("torn write rolled back"))
         for tree in trees:
             tree.compare_after_cut()
-    # A few cuts may well tear nothing.
-    assert rollbacks > 0 or cuts < 100
-    # The repair of parity that the last cuts have torn may still be queued.
-    node.files("repair")
     node.verify_and_stop()

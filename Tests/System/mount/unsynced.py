@@ -1,7 +1,6 @@
 """Random changes in a directory, and the states in which a power failure may leave it.
 
-Each name must have a content that it has had since the last fsync. In particular, a name that a rename has given to a new file
-never has that file's unfinished states. Only a name that was free may: it may have been synced while it was free.
+The whole tree must be as it was at one moment since the last fsync.
 """
 
 import os
@@ -14,10 +13,10 @@ BLOCKS_MAXIMUM = 14
 
 
 class UnsyncedFile:
-    """Its states since the last sync. Each has the numbers of the writes that the blocks are from."""
+    """Has the numbers of the writes that its blocks are from."""
 
     def __init__(self, blocks=()):
-        self.states = [tuple(blocks)]
+        self.blocks = tuple(blocks)
 
 
 class UnsyncedTree:
@@ -29,16 +28,20 @@ class UnsyncedTree:
         os.makedirs(folder / "sub")
         self.synced()
 
+    def state(self):
+        return {name: file.blocks for name, file in self.files.items()}
+
+    def note(self):
+        self.possible.append(self.state())
+
     def synced(self):
-        for file in self.files.values():
-            del file.states[:-1]
-        self.possible = {name: {self.files[name].states[-1] if name in self.files else None} for name in NAMES}
+        self.possible = [self.state()]
         self.journal = []
 
     def compare_after_cut(self):
         by_inode, self.files = {}, {}
         for name in NAMES:
-            path, found = self.folder / name, None
+            path = self.folder / name
             if path.exists():
                 data = path.read_bytes()
                 assert len(data) % BLOCK == 0, f"{path} has {len(data)} bytes"
@@ -46,7 +49,7 @@ class UnsyncedTree:
                     read_version(path, 0, 0, index, data[index * BLOCK :][:BLOCK]) for index in range(len(data) // BLOCK)
                 )
                 self.files[name] = by_inode.setdefault(path.stat().st_ino, UnsyncedFile(found))
-            assert found in self.possible[name], f"{path} is {found}, not one of {self.possible[name]}, after {self.journal}"
+        assert self.state() in self.possible, f"{self.folder} has {self.state()} after {self.journal}"
         for name, file in self.files.items():
             assert (self.folder / name).stat().st_nlink == list(self.files.values()).count(file), name
         self.synced()
@@ -71,16 +74,12 @@ class UnsyncedTree:
     # Names
 
     def assign(self, name, file):
-        self.possible[name].update(file.states[-1:] if name in self.files else file.states)
         self.files[name] = file
-
-    def release(self, name):
-        self.possible[name].add(None)
-        return self.files.pop(name)
+        self.note()
 
     def rename(self, name, other):
         if self.files[name] is not self.files.get(other):
-            self.assign(other, self.release(name))
+            self.assign(other, self.files.pop(name))
             os.rename(self.folder / name, self.folder / other)
 
     def link(self, name, other):
@@ -89,7 +88,8 @@ class UnsyncedTree:
             os.link(self.folder / name, self.folder / other)
 
     def unlink(self, name, other):
-        self.release(name)
+        del self.files[name]
+        self.note()
         os.unlink(self.folder / name)
 
     def replace(self, name, other):
@@ -99,10 +99,8 @@ class UnsyncedTree:
     # Content
 
     def change(self, file, *change):
-        file.states.append(tuple(changed(list(file.states[-1]), change)))
-        for name in self.files:
-            if self.files[name] is file:
-                self.possible[name].add(file.states[-1])
+        file.blocks = tuple(changed(list(file.blocks), change))
+        self.note()
 
     def truncate(self, name, other):
         blocks = self.rng.randrange(BLOCKS_MAXIMUM)

@@ -10,7 +10,6 @@ import Lifecycle
 import Log
 import LogReplication
 import Membership
-import Namespace
 package import Node
 import NodeTables
 import Observability
@@ -97,7 +96,7 @@ package struct ClusterFounding: Sendable {
     try await Features.with(configuration) { features in
       try UnfinishedImport.requireNone(
         in: try await features.running(LogFeature.self), reserved: configuration.reservedNames)
-      try await requireVerifiedFiles(features)
+      try requireFinishedRecovery(features)
       let domain = try await features.running(ProjectionsFeature.self).open(try TopologyDomain())
       do {
         _ = try await domain.submit(.create(name: name, policy: policy))
@@ -108,16 +107,11 @@ package struct ClusterFounding: Sendable {
     }
   }
 
-  /// A cluster does not look for writes that a power failure has torn, since it has none of its own.
-  private func requireVerifiedFiles(_ features: Features) async throws {
-    let domain = try NamespaceDomain()
-    guard try await features.running(LogFeature.self).hasTopic(domain.topic) else { return }
-    let namespace = try await features.running(ProjectionsFeature.self).open(domain)
-    guard try await namespace.hasUnverifiedWrites() || FilesRecovery.isInterrupted(in: features.context)
-    else { return }
+  private func requireFinishedRecovery(_ features: Features) throws {
+    guard try FilesRecovery.isInterrupted(in: features.context) else { return }
     throw CommandFailure(
-      .data, "the file system of this node has writes that were not checked after a failure",
-      hint: "start the node once with all its disks, and stop it with SIGTERM")
+      .data, "the recovery of the file system of this node was interrupted", hint: "run `varve recover` again"
+    )
   }
 
   /// Only then do all its records count as committed.

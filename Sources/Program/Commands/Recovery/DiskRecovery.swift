@@ -74,12 +74,6 @@ struct DiskRecovery: ArgumentGroup {
           + "run this before you start the node: varve files salvage DIRECTORY --since \(time)")
     }
     let offline = content.offlineDisks.joined(separator: ", ")
-    if content.hasUndecidedWrites {
-      throw CommandFailure(
-        .lost,
-        "the last writes cannot be read without the disks \(offline), so a node would keep all files read-only",
-        hint: "mount these disks and run this again, or see \"Disks are lost\" in docs/operating/recovery.md")
-    }
     if !offline.isEmpty {
       try console.note(
         "the disks \(offline) are offline: mount them, or replace them with `varve files disk add`")

@@ -39,19 +39,18 @@ public enum NamespaceCommand: Hashable, Sendable {
   case numberDisk(UUID)
   /// Leaves out at least `count` numbers of inodes, and all below `next`.
   case skipNumbers(count: UInt64, next: UInt64)
-  case recordSync(DiskSync)
+  case recordRun(ServiceRun)
   case recordScrub(ScrubCursor)
   case recordLockHolder(UUID, isPresent: Bool)
-  /// The caller has made the chunks of all earlier events durable.
   case createSnapshot(String, schedule: String = "", openInodes: Set<InodeNumber> = [])
   case deleteSnapshot(String)
-  /// Removes the kept rows of inodes that no snapshot has any more. `origins` have written the stripes among them.
-  case pruneSnapshots([InodeNumber], origins: Set<UUID>)
+  /// Removes the kept rows of inodes that no snapshot has any more.
+  case pruneSnapshots([InodeNumber])
 
   /// The inode or directory whose commands are decided in order.
   var subject: InodeNumber {
     switch self {
-    case .createRoot, .removeDeleted, .expireNames, .numberDisk, .skipNumbers, .recordSync, .recordScrub,
+    case .createRoot, .removeDeleted, .expireNames, .numberDisk, .skipNumbers, .recordRun, .recordScrub,
       .recordLockHolder, .moveStripe, .createSnapshot, .deleteSnapshot, .pruneSnapshots:
       .root
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
@@ -126,13 +125,13 @@ public struct Rename: Hashable, Sendable {
   }
 }
 
-/// A change of a file's content. Its chunks are written already.
+/// A change of a file's content. Its chunks are durable already.
 public struct ContentChange: Hashable, Sendable {
   public var inode: InodeNumber
   public var size: UInt64
   public var stripeBytes: Int
   /// Each must have a higher version than the stripe that it replaces, unless it repeats that stripe. One with an origin must still be in
-  /// another file or in a snapshot. A stripe that is written or removed loses its former patches, except in a rollback.
+  /// another file or in a snapshot. A stripe that is written or removed loses its former patches.
   public var stripes: [FileStripe]
   /// Stripes from this index on are removed.
   public var removedFrom: UInt64?
@@ -142,8 +141,8 @@ public struct ContentChange: Hashable, Sendable {
   public var modified: Int64?
   /// True if another user than root has written.
   public var dropsPrivileges: Bool
-  /// True if the change undoes torn writes. It may then bring back older versions, and another size of stripes.
-  public var isRollback = false
+  /// True if the change brings back the stripes of an earlier backup, which may have older versions and another size.
+  public var isFromBackup = false
   /// True if the change only merges patches into their stripe.
   public var isMerge = false
 
@@ -162,25 +161,13 @@ public struct ContentChange: Hashable, Sendable {
   }
 }
 
-/// A sync of the disks, as the event `ChunksSynced` describes it.
-public struct DiskSync: Hashable, Sendable {
-  /// The chunks of all events before this offset are durable.
-  public var offset: Int64
-  /// Later events that were synced while `offset` had to stay behind.
-  public var kept: Range<Int64>
-  /// The offset from which a crash may leak chunks; nil after a clean stop.
-  public var leaksFrom: Int64?
+/// A run of a single node, as the event `RunChanged` describes it.
+public struct ServiceRun: Hashable, Sendable {
+  public let generation: UUID
+  public let isRunning: Bool
 
-  public init(offset: Int64, kept: Range<Int64> = 0..<0, leaksFrom: Int64? = nil) {
-    self.offset = offset
-    self.kept = kept
-    self.leaksFrom = leaksFrom
-  }
-
-  public init(_ event: Varve_Files_V1_ChunksSynced) {
-    self.init(
-      offset: event.offset, kept: event.keptFrom..<max(event.keptFrom, event.keptUntil),
-      leaksFrom: event.hasLeaksFrom ? event.leaksFrom : nil)
+  public init(generation: UUID, isRunning: Bool) {
+    (self.generation, self.isRunning) = (generation, isRunning)
   }
 }
 
@@ -195,8 +182,6 @@ public enum ExistenceRule: Int, Hashable, Sendable {
 public enum NamespaceLimits {
   public static let nameBytesMaximum = 255
   public static let targetBytesMaximum = 4095
-  /// The removed stripes that an event lists, so that it can be undone. More would not fit into a batch of the log.
-  public static let undoableStripesMaximum = 1000
   public static let linksMaximum = 65_000
   public static let extendedAttributeNameBytesMaximum = 255
   /// The largest value that Linux can read.

@@ -20,32 +20,30 @@ extension NamespaceDecider {
     let inode = change.inode
     var attributes = stored.attributes
     let hasOtherStripes = stored.stripeBytes != 0 && stored.stripeBytes != change.stripeBytes
-    if hasOtherStripes && attributes.storedBytes > 0 && !change.isRollback {
+    if hasOtherStripes && attributes.storedBytes > 0 && !change.isFromBackup {
       throw refuse(.stale, "the file has stripes of \(stored.stripeBytes) bytes")
     }
     var event = Varve_Files_V1_ContentWritten()
-    (event.isRollback, event.isMerge) = (change.isRollback, change.isMerge)
+    event.isMerge = change.isMerge
     var storedBytes = attributes.storedBytes
-    var (removed, removedRanges) = ([FileStripe](), [Range<UInt64>]())
+    var removedRanges: [Range<UInt64>] = []
     /// Notes the removal of stripes, and returns whether there were any.
     func remove(_ indexes: Range<UInt64>) async throws(DecisionFailure) -> Bool {
       if attributes.storedBytes == 0 || removedRanges.contains(where: { $0.contains(indexes.lowerBound) }) {
         return false
       }
-      let maximum = max(1, NamespaceLimits.undoableStripesMaximum + 1 - removed.count)
       let found = try await read { queries throws(DatabaseError) in
-        try await queries.stripes(of: inode, in: indexes, maximum: maximum)
+        try await queries.stripes(of: inode, in: indexes, maximum: 1)
       }
       if found.isEmpty { return false }
       storedBytes -= try await read { queries throws(DatabaseError) in
         try await queries.storedBytes(of: inode, in: indexes)
       }
-      removed += found
       removedRanges.append(indexes)
       return true
     }
     func unpatch(_ index: UInt64) async throws(DecisionFailure) {
-      if change.isRollback || StripeIndex.isPatch(index) { return }
+      if change.isFromBackup || StripeIndex.isPatch(index) { return }
       if try await remove(StripeIndex.patches(of: index)) { event.unpatched.append(index) }
     }
     for indexes in change.removedFrom.map(StripeIndex.ranges(from:)) ?? [] { _ = try await remove(indexes) }
@@ -65,14 +63,8 @@ extension NamespaceDecider {
       }
       storedBytes += UInt64(stripe.contentBytes)
     }
-    if removed.count <= NamespaceLimits.undoableStripesMaximum {
-      var former = Varve_Files_V1_FormerContent()
-      former.removed = removed.map(\.message)
-      (former.stripeBytes, former.modifiedNs) = (UInt64(stored.stripeBytes), attributes.modified.nanoseconds)
-      event.former = former
-    }
     event.inode = inode.rawValue
-    (event.size, event.formerSize) = (change.size, attributes.size)
+    event.size = change.size
     event.storedBytes = storedBytes
     event.stripeBytes = UInt64(change.stripeBytes)
     if let first = change.removedFrom { event.removedFrom = first }
@@ -97,7 +89,7 @@ extension NamespaceDecider {
       // This repeats a command that failed although its event was recorded. A repair may have moved chunks since.
       return current
     }
-    if change.isRollback { return stripe }
+    if change.isFromBackup { return stripe }
     if let origin = stripe.origin {
       // Otherwise its chunks may be gone.
       guard var held = try await held(stripe.index, version: stripe.version, of: origin.fileID)?.stripe else {
@@ -155,11 +147,7 @@ extension NamespaceDecider {
     var event = Varve_Files_V1_InodesRemoved()
     for inode in Set(inodes).sorted() {
       let stored = try await read { queries throws(DatabaseError) in try await queries.inode(inode) }
-      guard let attributes = stored?.attributes, attributes.links == 0 else { continue }
-      event.inodes.append(inode.rawValue)
-      guard attributes.kind == .file else { continue }
-      let origins = try await read { queries throws(DatabaseError) in try await queries.origins(of: inode) }
-      event.fileIds += ([attributes.fileID] + origins).map(bytes(of:))
+      if stored?.attributes.links == 0 { event.inodes.append(inode.rawValue) }
     }
     guard let first = event.inodes.first else { return .accepted([], reply: Reply()) }
     var reply = Reply()
@@ -226,12 +214,10 @@ extension NamespaceDecider {
     return .accepted([NewEvent(.diskNumbered(event), about: EventKey.disks)], reply: reply)
   }
 
-  func recordSync(_ record: DiskSync) -> Decision<NamespaceDomain> {
-    var event = Varve_Files_V1_ChunksSynced()
-    event.offset = record.offset
-    (event.keptFrom, event.keptUntil) = (record.kept.lowerBound, record.kept.upperBound)
-    if let offset = record.leaksFrom { event.leaksFrom = offset }
-    return accepted(.chunksSynced(event), key: EventKey.disks)
+  func recordRun(_ run: ServiceRun) -> Decision<NamespaceDomain> {
+    var event = Varve_Files_V1_RunChanged()
+    (event.generation, event.isRunning) = (bytes(of: run.generation), run.isRunning)
+    return accepted(.runChanged(event), key: EventKey.disks)
   }
 
   func recordLockHolder(_ client: UUID, _ isPresent: Bool) -> Decision<NamespaceDomain> {

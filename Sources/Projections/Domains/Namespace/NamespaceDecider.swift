@@ -48,13 +48,13 @@ struct NamespaceDecider {
     case .expireNames(let time): expireNames(until: time)
     case .numberDisk(let disk): try await number(disk)
     case .skipNumbers(let count, let next): try await skipNumbers(count, upTo: next)
-    case .recordSync(let record): recordSync(record)
+    case .recordRun(let run): recordRun(run)
     case .recordScrub(let cursor): recordScrub(cursor)
     case .recordLockHolder(let client, let isPresent): recordLockHolder(client, isPresent)
     case .createSnapshot(let name, let schedule, let open):
       try await createSnapshot(name, schedule: schedule, openInodes: open)
     case .deleteSnapshot(let name): try await deleteSnapshot(name)
-    case .pruneSnapshots(let inodes, let origins): pruneSnapshots(inodes, origins: origins)
+    case .pruneSnapshots(let inodes): pruneSnapshots(inodes)
     }
   }
 

@@ -20,7 +20,7 @@ public enum NamespaceEvent: DomainEvent {
   case namesExpired(Varve_Files_V1_NamesExpired)
   case numbersSkipped(Varve_Files_V1_NumbersSkipped)
   case diskNumbered(Varve_Files_V1_DiskNumbered)
-  case chunksSynced(Varve_Files_V1_ChunksSynced)
+  case runChanged(Varve_Files_V1_RunChanged)
   case scrubbed(Varve_Files_V1_Scrubbed)
   case lockHolderChanged(Varve_Files_V1_LockHolderChanged)
   case snapshotCreated(Varve_Files_V1_SnapshotCreated)
@@ -45,7 +45,7 @@ public enum NamespaceEvent: DomainEvent {
     .init(Varve_Files_V1_NamesExpired.self) { NamespaceEvent.namesExpired($0) },
     .init(Varve_Files_V1_NumbersSkipped.self) { NamespaceEvent.numbersSkipped($0) },
     .init(Varve_Files_V1_DiskNumbered.self) { NamespaceEvent.diskNumbered($0) },
-    .init(Varve_Files_V1_ChunksSynced.self) { NamespaceEvent.chunksSynced($0) },
+    .init(Varve_Files_V1_RunChanged.self) { NamespaceEvent.runChanged($0) },
     .init(Varve_Files_V1_Scrubbed.self) { NamespaceEvent.scrubbed($0) },
     .init(Varve_Files_V1_LockHolderChanged.self) { NamespaceEvent.lockHolderChanged($0) },
     .init(Varve_Files_V1_SnapshotCreated.self) { NamespaceEvent.snapshotCreated($0) },
@@ -70,7 +70,7 @@ public enum NamespaceEvent: DomainEvent {
     case .namesExpired(let message): message
     case .numbersSkipped(let message): message
     case .diskNumbered(let message): message
-    case .chunksSynced(let message): message
+    case .runChanged(let message): message
     case .scrubbed(let message): message
     case .lockHolderChanged(let message): message
     case .snapshotCreated(let message): message

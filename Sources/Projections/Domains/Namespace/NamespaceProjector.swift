@@ -41,8 +41,10 @@ extension NamespaceDomain {
     case .namesExpired(let event): try projector.expireNames(until: event.untilNs)
     case .diskNumbered(let event):
       try tables.write("INSERT INTO disks (number, disk_id) VALUES (?1, ?2)", event.number, event.diskID)
-    case .chunksSynced(let event):
-      try tables.write("UPDATE file_system SET synced_offset = ?1 WHERE single = 1", event.offset)
+    case .runChanged(let event):
+      try tables.write(
+        "UPDATE file_system SET is_running = ?1, chunk_generation = ?2 WHERE single = 1",
+        Int64(event.isRunning ? 1 : 0), event.generation)
     case .lockHolderChanged(let event):
       try tables.write("DELETE FROM lock_holders WHERE client = ?1", event.client)
       if event.isPresent { try tables.write("INSERT INTO lock_holders (client) VALUES (?1)", event.client) }
@@ -64,7 +66,7 @@ extension NamespaceEvent {
     case .created(let event): return [event.inode, event.directory]
     case .attributesSet(let event): return [event.inode]
     case .written(let event): return [event.inode]
-    case .accessed, .stripesMoved, .namesExpired, .numbersSkipped, .chunksSynced, .scrubbed,
+    case .accessed, .stripesMoved, .namesExpired, .numbersSkipped, .runChanged, .scrubbed,
       .lockHolderChanged, .diskNumbered, .snapshotCreated, .snapshotDeleted, .snapshotsPruned:
       return []
     case .linked(let event): return [event.inode, event.directory]

@@ -187,11 +187,13 @@ public struct NamespaceQueries {
 
   // MARK: The file system
 
-  /// The offset of the first event whose chunks may not be durable.
-  public func syncedOffset() async throws(DatabaseError) -> Int64 {
-    try await tables.first("SELECT synced_offset FROM file_system WHERE single = 1") {
-      row throws(DatabaseError) in try row.take()
-    } ?? 0
+  /// Nil if no single node has served the files.
+  public func lastRun() async throws(DatabaseError) -> ServiceRun? {
+    try await tables.first(
+      "SELECT chunk_generation, is_running FROM file_system WHERE single = 1 AND chunk_generation IS NOT NULL"
+    ) { row throws(DatabaseError) in
+      ServiceRun(generation: try row.take(), isRunning: try row.take(Int64.self) != 0)
+    }
   }
 
   /// Returns the offset of the first event that the tables lack.

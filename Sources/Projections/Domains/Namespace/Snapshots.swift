@@ -253,9 +253,9 @@ extension NamespaceDecider {
     return accepted(.snapshotDeleted(event), key: EventKey.snapshots)
   }
 
-  func pruneSnapshots(_ inodes: [InodeNumber], origins: Set<UUID>) -> Decision<NamespaceDomain> {
+  func pruneSnapshots(_ inodes: [InodeNumber]) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_SnapshotsPruned()
-    (event.inodes, event.fileIds) = (inodes.map(\.rawValue), origins.sorted().map(bytes(of:)))
+    event.inodes = inodes.map(\.rawValue)
     return accepted(.snapshotsPruned(event), key: EventKey.snapshots)
   }
 }

@@ -7,14 +7,13 @@ import FileInterface
 import Log
 public import Namespace
 import Observability
-public import Projections
+import Projections
 import Runtime
 import Topology
 
 /// The differences of the service on the leader of a cluster.
 ///
-/// Chunks are durable before their event, and an event is committed before its command returns. So no write can be torn, and there is
-/// nothing to sync, to record or to roll back.
+/// An event is committed before its command returns, so no change that was acknowledged can be lost.
 extension FileService {
   /// The versions of stripes in a cluster are above those of a single node, which count microseconds.
   private static let firstVersionInCluster: UInt64 = 1 << 62
@@ -31,7 +30,10 @@ extension FileService {
       throw FileOperationError(
         .outOfRange, "the leader epoch \(epoch) does not fit into the versions of stripes")
     }
-    try await CrashRecovery(self).skipLostNumbers(hasCrashed: false, isRecovery: mayLackEvents)
+    // The single node that has founded the cluster may have crashed before.
+    let crashed = try await lastRun().flatMap { $0.isRunning ? $0.generation : nil }
+    try await skipLostNumbers(hasCrashed: crashed != nil, isRecovery: mayLackEvents)
+    if let crashed { _ = try await submit(.recordRun(ServiceRun(generation: crashed, isRunning: false))) }
     state.withLock { $0.lastVersion = Self.firstVersionInCluster + UInt64(epoch) << Self.epochShift }
     state.withLock { $0.isOfRecoveredCluster = mayLackEvents }
     try await beginServing()
@@ -90,31 +92,14 @@ extension FileService {
     }
   }
 
-  /// True if the log must know a chunk that is in use. It may have lost the events of an earlier generation, or of a single node.
+  /// True if the log must know a chunk that is in use. It may have lost the events of an earlier generation.
   func isOfOwnGeneration(_ chunk: FoundChunk) -> Bool {
-    guard let generation = chunks.generation else { return false }
+    guard let generation = chunks.generation, logCopies?.divergence == nil else { return false }
     // A chunk with a torn header is of no use to a recovery either.
     guard case .success(let header) = chunk.header else {
-      return chunk.name.version >= Self.firstVersionInCluster
+      return !chunks.isInCluster || chunk.name.version >= Self.firstVersionInCluster
     }
     return header.description.generation == generation
-  }
-}
-
-extension DomainService<NamespaceDomain> {
-  /// True if a single node has written content that a power failure may have torn, and that its next start would examine.
-  public func hasUnverifiedWrites() async throws -> Bool {
-    let verified = try await read { tables throws(DatabaseError) in
-      try await NamespaceQueries(tables).syncedOffset()
-    }
-    guard let end = positions.first, verified < end.next.value else { return false }
-    var feed = try events(from: ConsistencyToken(end.partition, next: LogOffset(verified)))
-    while true {
-      for entry in try await feed.next() where entry.eventPosition.offset >= verified {
-        if case .written = entry.event { return true }
-        if entry.eventPosition.offset >= end.next.value - 1 { return false }
-      }
-    }
   }
 }
 

@@ -6,7 +6,7 @@ import Observability
 import Runtime
 
 /// In a cluster each command waits for a commit. So the chunks of a small upload are written before the file exists, and one command
-/// records all of it. A single node cannot do that, since its chunks are not durable before their event.
+/// records all of it.
 extension FileService {
   /// These errors prove that the command has no events.
   private static let refusals: [ErrorNumber] = [.exists, .notFound, .stale, .isDirectory, .busy]
@@ -15,7 +15,6 @@ extension FileService {
   func store(_ bytes: ByteBuffer, as whole: WholeFile, like model: InodeNumber, by client: UUID)
     async throws(FileOperationError) -> NamespaceDomain.Reply
   {
-    if let refusal { throw refusal }
     try requireSpaceInLog()
     let coding = try await coding(of: try await inode(model), isNew: false)
     if !bytes.isEmpty { try checkParity(of: coding) }
@@ -54,14 +53,15 @@ extension FileService {
   {
     var content = ContentChange(file.inode, size: UInt64(bytes.count), stripeBytes: file.coding.stripeBytes)
     var rest = bytes
-    while !rest.isEmpty {
-      let part = StripeBuffer(rest.split(min(rest.count, content.stripeBytes)))
-      do {
+    do {
+      while !rest.isEmpty {
+        let part = StripeBuffer(rest.split(min(rest.count, content.stripeBytes)))
         content.stripes.append(try await writeStripe(part, UInt64(content.stripes.count), of: file))
-      } catch {
-        garbage.add(content.stripes.map(file.location))
-        throw error
       }
+      content.stripes = try await makeDurable(content.stripes, of: file)
+    } catch {
+      garbage.add(content.stripes.map(file.location))
+      throw error
     }
     return content
   }

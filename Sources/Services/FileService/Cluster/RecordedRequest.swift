@@ -10,8 +10,8 @@ public import Runtime
 /// A client's request whose change is committed with an idempotency key.
 ///
 /// After a failover the client must know whether to send it again. The files cannot show that, since other requests may have changed
-/// them in the same way, or have undone the change. A single node records nothing: its rollback after a power failure may undo a
-/// change that the log has.
+/// them in the same way, or have undone the change. A single node records nothing: a power failure may lose the end of its log,
+/// so a missing record would prove nothing.
 enum RecordedRequest {
   /// Half of the time for which replies are stored, since the clocks of the nodes may differ.
   fileprivate static let lifetimeNanoseconds: Int64 = 12 * 3600 * 1_000_000_000

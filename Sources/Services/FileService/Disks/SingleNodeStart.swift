@@ -92,9 +92,6 @@ package struct SingleNodeStart {
       try await cluster.change(.remove(node.id, reason: reason, isForced: true))
     }
     try await cluster.change(.updateNode(own, name: name))
-    // The start would otherwise find no chunks of the latest writes, and roll them back as torn.
-    let end = try log.partition(PartitionID(namespace.domain.topic, 0)).extent().end
-    _ = try await namespace.submit(.recordSync(DiskSync(offset: end.value)))
   }
 
   /// Refuses disks that belong to another data directory, before one is taken over and before any event is appended.

@@ -44,8 +44,6 @@ public final class LogCopies: Sendable {
     var agreeing: Set<DiskNumber> = []
     /// The copies of `files` that were set aside, in this run or an earlier one.
     var setAside: [DiskNumber: [FilePath]] = [:]
-    /// True once the topic `files` has failed a write in this run.
-    var hasLogStopped = false
   }
 
   private static let updateInterval = Duration.seconds(1)
@@ -129,8 +127,16 @@ public final class LogCopies: Sendable {
   /// True if copies were found, and the log has all their events. They may be outdated.
   var matchesLog: Bool { state.withLock { $0.hasMatched } && !contradictsLog }
 
-  /// True if the log has lost no synced events: it matches the copies, and no disk is away that may have a newer one.
-  var confirmsLog: Bool { matchesLog && unconfirmedDisks.isEmpty }
+  /// True if the log has lost no synced events: it matches the copies, no disk is away that may have a newer one, and no repair
+  /// has given up events.
+  func confirmsLog() async -> Bool {
+    guard matchesLog, unconfirmedDisks.isEmpty,
+      let files = partitions.first(where: { $0.topic == .files })?.partition
+    else { return false }
+    // A list that cannot be read confirms nothing.
+    let gaps = try? await readUnlessStalled { try? KnownGaps.load(files.directory).gaps }
+    return (gaps ?? nil) == KnownGaps.none
+  }
 
   /// The names of the disks that have been away since the start, or whose copy has other events than the log.
   var unconfirmedDisks: [String] {
@@ -176,7 +182,7 @@ public final class LogCopies: Sendable {
     let end = ends.durableEnd
     if state.withLock({ $0.current }).values.contains(where: Self.lags) {
       await append()
-      guard await syncDisks() else { return }
+      await chunks.sync()
     }
     await ends.record(end)
   }
@@ -187,17 +193,9 @@ public final class LogCopies: Sendable {
     defer { updating.unlock() }
     if let shortage { throw HistoryObstacle(shortage) }
     await append()
-    try await chunks.sync()
+    await chunks.sync()
     await changeCurrent(where: { _ in false }) { _, _ in }
     if let shortage { throw HistoryObstacle(shortage) }
-  }
-
-  private func syncDisks() async -> Bool {
-    do { try await chunks.sync() } catch {
-      if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
-      return false
-    }
-    return true
   }
 
   /// Runs work on current copies, and leaves out those that fail or whose disk has.
@@ -426,7 +424,7 @@ public final class LogCopies: Sendable {
     }
     appending.unlock()
     await append()
-    _ = await syncDisks()
+    await chunks.sync()
   }
 
   /// Removes the copies that are no longer needed, if the chosen ones are still current once they are durable.
@@ -437,7 +435,8 @@ public final class LogCopies: Sendable {
         !chosen.contains(disk) && (state.failures[disk] != nil || copy.contains(where: \.hasEvents))
       }
     }
-    guard !surplus.isEmpty, await syncDisks() else { return }
+    if surplus.isEmpty { return }
+    await chunks.sync()
     await changeCurrent(where: { _ in false }) { _, _ in }
     guard state.withLock({ state in chosen.allSatisfy { state.current[$0] != nil } }) else { return }
     await forget(Array(surplus.keys))
@@ -470,24 +469,26 @@ public final class LogCopies: Sendable {
   /// and the next start could not tell their chunks from those that a crash has leaked.
   func markFailure() async {
     guard case .stopped? = logStop else { return }
-    state.withLock { $0.hasLogStopped = true }
     await setFailureMarks(true, on: Array(state.withLock { $0.current.keys }))
   }
 
-  func hasFailureMark() async throws(FileOperationError) -> Bool {
-    do throws(ChunkError) {
-      for disk in chunks.disks where try await chunks.logCopy(on: disk.number).hasFailureMark() {
-        return true
+  /// A disk that cannot be asked no longer confirms the log.
+  func hasFailureMark() async -> Bool {
+    await updating.lock()
+    defer { updating.unlock() }
+    for disk in onlineDisks.map(\.number) {
+      do { if try await chunks.logCopy(on: disk).hasFailureMark() { return true } } catch {
+        state.withLock { _ = $0.agreeing.remove(disk) }
+        recordFailure(of: disk, "\(error)", retryAfter: .zero)
+        await forget([disk])
       }
-      return false
-    } catch {
-      throw FileOperationError(error)
     }
+    return false
   }
 
   /// Removes the marks of earlier runs.
   func removeFailureMarks() async {
-    if state.withLock({ $0.hasLogStopped }) { return }
+    if logStop != nil { return }
     await setFailureMarks(false, on: onlineDisks.map(\.number))
   }
 

@@ -9,8 +9,6 @@ public import Runtime
 /// The state of the files' content after the log was recovered.
 public struct RecoveredContent: Sendable {
   public var offlineDisks: [String] = []
-  /// True if only the disks that are offline can tell whether the last writes are whole.
-  public var hasUndecidedWrites = false
   /// The time of the earliest write that has left chunks, but no event in the log. Only a salvage reads such chunks.
   public var firstUnknownWrite: Timestamp?
 }
@@ -22,13 +20,15 @@ extension FileService {
     found.firstUnknownWrite = try await firstUnknownWrite()
     // The tables do not show that a disk was replaced by an empty one.
     if try await check(FileCheckOptions(.quick), found: { _ in }).lostStripes > 0 {
+      // The last run may not have synced the chunks that it had not committed.
+      for disk in chunks.disks where disk.state == .online { chunks.includeInNextSync(disk: disk.number) }
+      await chunks.sync()
       try await OrphanAdoption(self).run()
     }
     await checkpoint()
     try await checkpointer.sync()
     do { try await logCopies?.ends.dismissAll() } catch { throw FileOperationError(error) }
     found.offlineDisks = chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
-    found.hasUndecidedWrites = checkpointer.hasUndecidedWrites
     return found
   }
 

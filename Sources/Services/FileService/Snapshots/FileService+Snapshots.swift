@@ -27,17 +27,11 @@ extension FileService {
     -> FileSnapshot
   {
     try FileSnapshot.checkName(name)
-    if let refusal { throw refusal }
     state.withLock { $0.snapshotsBeingTaken += 1 }
     defer { state.withLock { $0.snapshotsBeingTaken -= 1 } }
     try await commitOpenFiles()
-    // No rollback may reach into a snapshot, so all events before it must be synced. The first sync keeps the second one short.
-    try await checkpointer.sync()
     let open = state.withLock { Set($0.files.keys.filter(\.isInSnapshot)) }
-    try await submitAlone(.createSnapshot(name, schedule: schedule, openInodes: open)) {
-      () throws(FileOperationError) in
-      try await checkpointer.sync()
-    }
+    _ = try await submit(.createSnapshot(name, schedule: schedule, openInodes: open))
     try await settle(snapshot: name)
     guard let created = try await snapshots().first(where: { $0.name == name }) else {
       throw .noSnapshot(name)
@@ -85,7 +79,6 @@ extension FileService {
   /// Takes the snapshots that are due, and deletes those that their schedules no longer keep.
   public func follow(_ schedules: [SnapshotSchedule]) async throws(FileOperationError) {
     var existing = try await snapshots()
-    guard refusal == nil else { return }
     var failure: FileOperationError?
     for schedule in schedules {
       do {
@@ -104,7 +97,7 @@ extension FileService {
 
   /// Removes what only deleted snapshots had. The caller holds `reclaiming`.
   func pruneSnapshots() async {
-    guard refusal == nil, state.withLock({ $0.needsPruning }) else { return }
+    guard state.withLock({ $0.needsPruning }) else { return }
     do {
       // Stripes come first, since a pruning removes all kinds of rows.
       for table in NamespaceQueries.KeptRows.allCases {
@@ -136,7 +129,7 @@ extension FileService {
       return (inodes, stripes)
     }
     if inodes.isEmpty { return nil }
-    _ = try await submit(.pruneSnapshots(inodes, origins: Set(stripes.map(\.fileID))))
+    _ = try await submit(.pruneSnapshots(inodes))
     garbage.add(stripes)
     if garbage.count >= Self.prunedStripesMaximum { await checkpointer.run() }
     return inodes.last

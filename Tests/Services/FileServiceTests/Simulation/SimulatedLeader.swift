@@ -119,7 +119,10 @@ actor SimulatedLeader {
   }
 
   /// Replaces the chunks of holders that have not responded.
-  func repair() async throws { _ = try await Repairer(service).restore(id, replacesOffline: true) }
+  func repair() async throws {
+    guard let listed = try await service.stripe(id) else { return }
+    _ = try await Repairer(service).restore([listed], replacesOffline: true, onlyIfMissing: false)[0].get()
+  }
 
   func removeReplaced() async { await service.removeUnused() }
 

@@ -183,16 +183,11 @@ enum EventComments {
     varve.files.v1.ContentWritten.removed Further removed stripes.
     varve.files.v1.ContentWritten.modified_ns When the content was written, in nanoseconds since 1970.
     varve.files.v1.ContentWritten.mode The permission bits, if writing has cleared some.
-    varve.files.v1.ContentWritten.replaced The former versions of `stripes`, and the former size: for the case that a power failure tears the new chunks.
-    varve.files.v1.ContentWritten.former The rest of what the event has changed. An event that has removed too many stripes to list them lacks it, and cannot be undone.
-    varve.files.v1.ContentWritten.is_rollback The event undoes torn writes, so its stripes may have lower versions than those that they replace.
+    varve.files.v1.ContentWritten.replaced The former versions of `stripes`.
     varve.files.v1.ContentWritten.unpatched Stripes that were written or removed, and have lost all their former patches by that.
     varve.files.v1.ContentWritten.is_merge Patches were merged into their stripe. The content, the times and the generation of the file are the same.
-    varve.files.v1.FormerContent The state of a file before a `ContentWritten`.
-    varve.files.v1.FormerContent.removed The stripes that the event has removed.
-    varve.files.v1.ChunksSynced A checkpoint or an fsync has synced the disks. The chunks of all events before `offset` are durable, and these events are never undone.
-    varve.files.v1.ChunksSynced.kept_from `offset` stays behind while disks may have lost chunks. Then the events from `kept_from` up to, but not including, `kept_until` were synced, and are not undone either.
-    varve.files.v1.ChunksSynced.leaks_from If the node crashes, chunks that were written or given up since this offset may be leaked. Missing after a clean stop.
+    varve.files.v1.RunChanged A single node has begun to serve the files, or has stopped cleanly.
+    varve.files.v1.RunChanged.generation 16 bytes, which the node writes into new chunks. A start chooses a new generation if the log may lack synced events.
     varve.files.v1.Scrubbed The scrubber has checked all stripes up to this one, in the order of inodes. Inode 0: the pass is complete.
     varve.files.v1.Scrubbed.began_ms When the pass began, in milliseconds since 1970.
     varve.files.v1.StripesMoved Chunks were repaired, moved or lost, or stripes were encoded again as new versions. The content is the same.
@@ -208,7 +203,6 @@ enum EventComments {
     varve.files.v1.ExtendedAttributeSet An extended attribute was set.
     varve.files.v1.ExtendedAttributeRemoved An extended attribute was removed.
     varve.files.v1.InodesRemoved Deleted files were removed for good. Their chunks may be deleted.
-    varve.files.v1.InodesRemoved.file_ids The ids of the regular files among them and of those whose stripes they shared, 16 bytes each, by which their chunks are found after a crash.
     varve.files.v1.Restored A deleted inode, or a deleted hard link, got a name again.
     varve.files.v1.Restored.former_directory The deleted name that has returned. 0: the inode's last name, which is forgotten.
     varve.files.v1.Restored.directory_id 16 bytes if the inode is a directory, which returns with a new id; otherwise empty.
@@ -219,12 +213,11 @@ enum EventComments {
     varve.files.v1.DiskNumbered.disk_id 16 bytes: the disk's id in the cluster.
     varve.files.v1.LockHolderChanged A client on another machine has begun to use locks, or has gone. After a restart the node waits for such clients to reclaim their locks before it grants others.
     varve.files.v1.LockHolderChanged.client 16 bytes.
-    varve.files.v1.SnapshotCreated The state of the file system after all earlier events is kept. Their chunks are durable.
+    varve.files.v1.SnapshotCreated The state of the file system after all earlier events is kept.
     varve.files.v1.SnapshotCreated.number Never used again.
     varve.files.v1.SnapshotCreated.schedule The schedule that has created it; empty if a user has.
     varve.files.v1.SnapshotDeleted A snapshot was deleted. What only it had is removed by `SnapshotsPruned`.
     varve.files.v1.SnapshotsPruned The former states of some inodes that no snapshot has any more were removed. Their chunks may be deleted.
-    varve.files.v1.SnapshotsPruned.file_ids The ids of the files that have written these chunks, 16 bytes each, by which they are found after a crash.
     varve.log.v1.TopicSettings All settings of a topic. Settings left out of the request have the defaults of that time.
     varve.log.v1.TopicSettings.partitions The number of partitions; it never decreases.
     varve.log.v1.TopicSettings.segment_bytes A segment of at least this many bytes is closed and the next one begun.

@@ -221,7 +221,6 @@ extension FileRequest {
         _ = try await server.paths.withLock(put.path) {
           try await put.replaceContent(with: staged, content.inode)
         }
-        // The attribute is gone if a power failure has undone only the rename of an earlier attempt.
         if try await files.findAttribute(Upload.pendingAttribute, of: state.record.inode) != nil {
           try await files.removeExtendedAttribute(Upload.pendingAttribute, of: state.record.inode, as: .root)
         }

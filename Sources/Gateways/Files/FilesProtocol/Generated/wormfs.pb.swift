@@ -1756,7 +1756,7 @@ public struct Wormfs_CheckMarkRequest: Protobuf.Message {
 public struct Wormfs_CheckMarkResponse: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
-  /// False if a change before the mark may have been lost or undone.
+  /// False if a change before the mark may have been lost.
   public var isDurable: Bool = false
 
   public init() {}

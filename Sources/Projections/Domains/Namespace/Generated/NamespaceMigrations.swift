@@ -12,13 +12,14 @@ enum NamespaceMigrations {
       1, "inodes_and_stripes",
       #"""
         -- One row. next_number: that of the next inode, and of the next name in any directory. inodes: how many there are.
-        -- synced_offset: of the last event ChunksSynced. scrub_...: of the last event Scrubbed.
+        -- is_running, chunk_generation: of the last event RunChanged. scrub_...: of the last event Scrubbed.
         -- last_snapshot: the number of the last snapshot that was created, even if it is deleted.
         CREATE TABLE file_system (
           single INTEGER NOT NULL CHECK (single = 1),
           next_number INTEGER NOT NULL,
           inodes INTEGER NOT NULL,
-          synced_offset INTEGER NOT NULL,
+          is_running INTEGER NOT NULL,
+          chunk_generation BLOB,
           scrub_inode INTEGER NOT NULL,
           scrub_stripe INTEGER NOT NULL,
           scrub_began_ms INTEGER NOT NULL,
@@ -27,7 +28,7 @@ enum NamespaceMigrations {
           PRIMARY KEY (single)
         ) STRICT, WITHOUT ROWID;
 
-        INSERT INTO file_system (single, next_number, inodes, synced_offset, scrub_inode, scrub_stripe, scrub_began_ms)
+        INSERT INTO file_system (single, next_number, inodes, is_running, scrub_inode, scrub_stripe, scrub_began_ms)
         VALUES (1, 1, 0, 0, 0, 0, 0);
 
         -- kind: 1 file, 2 directory, 3 symbolic link, 4 pipe, 5 socket, 6 character device, 7 block device.

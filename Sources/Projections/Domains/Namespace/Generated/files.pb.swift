@@ -296,21 +296,8 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
   public var hasMode: Bool { self._mode != nil }
   public mutating func clearMode() { self._mode = nil }
 
-  /// The former versions of `stripes`, and the former size: for the case that a power failure tears the new chunks.
+  /// The former versions of `stripes`.
   public var replaced: [Varve_Files_V1_Stripe] = []
-
-  public var formerSize: UInt64 = 0
-
-  /// The rest of what the event has changed. An event that has removed too many stripes to list them lacks it, and cannot be undone.
-  public var former: Varve_Files_V1_FormerContent {
-    get { self._former ?? Varve_Files_V1_FormerContent() }
-    set { self._former = newValue }
-  }
-  public var hasFormer: Bool { self._former != nil }
-  public mutating func clearFormer() { self._former = nil }
-
-  /// The event undoes torn writes, so its stripes may have lower versions than those that they replace.
-  public var isRollback: Bool = false
 
   /// Stripes that were written or removed, and have lost all their former patches by that.
   public var unpatched: [UInt64] = []
@@ -322,7 +309,6 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
 
   private var _removedFrom: UInt64?
   private var _mode: UInt32?
-  private var _former: Varve_Files_V1_FormerContent?
 
   public init() {}
 
@@ -337,64 +323,31 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
     .plain(8, .int64, MemoryLayout<Self>.offset(of: \.modifiedNs)),
     .optional(9, .uint32, MemoryLayout<Self>.offset(of: \._mode)),
     .repeated(10, Varve_Files_V1_Stripe.self, MemoryLayout<Self>.offset(of: \.replaced)),
-    .plain(11, .uint64, MemoryLayout<Self>.offset(of: \.formerSize)),
-    .optional(12, Varve_Files_V1_FormerContent.self, MemoryLayout<Self>.offset(of: \._former)),
-    .plain(13, .bool, MemoryLayout<Self>.offset(of: \.isRollback)),
     .packed(14, .uint64, MemoryLayout<Self>.offset(of: \.unpatched)),
     .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
     .plain(16, .bool, MemoryLayout<Self>.offset(of: \.isMerge)),
   ])
 }
 
-/// The state of a file before a `ContentWritten`.
-public struct Varve_Files_V1_FormerContent: Protobuf.Message {
+/// A single node has begun to serve the files, or has stopped cleanly.
+public struct Varve_Files_V1_RunChanged: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
-  /// The stripes that the event has removed.
-  public var removed: [Varve_Files_V1_Stripe] = []
+  public var isRunning: Bool = false
 
-  public var stripeBytes: UInt64 = 0
-
-  public var modifiedNs: Int64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.FormerContent", [
-    .repeated(1, Varve_Files_V1_Stripe.self, MemoryLayout<Self>.offset(of: \.removed)),
-    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.stripeBytes)),
-    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.modifiedNs)),
-  ])
-}
-
-/// A checkpoint or an fsync has synced the disks. The chunks of all events before `offset` are durable, and these events are never undone.
-public struct Varve_Files_V1_ChunksSynced: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var offset: Int64 = 0
-
-  /// `offset` stays behind while disks may have lost chunks. Then the events from `kept_from` up to, but not including, `kept_until`
-  /// were synced, and are not undone either.
-  public var keptFrom: Int64 = 0
-
-  public var keptUntil: Int64 = 0
-
-  /// If the node crashes, chunks that were written or given up since this offset may be leaked. Missing after a clean stop.
-  public var leaksFrom: Int64 {
-    get { self._leaksFrom ?? 0 }
-    set { self._leaksFrom = newValue }
+  /// 16 bytes, which the node writes into new chunks. A start chooses a new generation if the log may lack synced events.
+  public var generation: ByteBuffer {
+    get { self._generation ?? ByteBuffer() }
+    set { self._generation = newValue.isEmpty ? nil : newValue }
   }
-  public var hasLeaksFrom: Bool { self._leaksFrom != nil }
-  public mutating func clearLeaksFrom() { self._leaksFrom = nil }
 
-  private var _leaksFrom: Int64?
+  private var _generation: ByteBuffer?
 
   public init() {}
 
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.ChunksSynced", [
-    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.offset)),
-    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.keptFrom)),
-    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.keptUntil)),
-    .optional(4, .int64, MemoryLayout<Self>.offset(of: \._leaksFrom)),
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.RunChanged", [
+    .plain(1, .bool, MemoryLayout<Self>.offset(of: \.isRunning)),
+    .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._generation)),
   ])
 }
 
@@ -672,15 +625,10 @@ public struct Varve_Files_V1_InodesRemoved: Protobuf.Message {
 
   public var inodes: [UInt64] = []
 
-  /// The ids of the regular files among them and of those whose stripes they shared, 16 bytes each, by which their chunks are found
-  /// after a crash.
-  public var fileIds: [ByteBuffer] = []
-
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.InodesRemoved", [
     .packed(1, .uint64, MemoryLayout<Self>.offset(of: \.inodes)),
-    .repeated(2, .bytes, MemoryLayout<Self>.offset(of: \.fileIds)),
   ])
 }
 
@@ -814,7 +762,7 @@ public struct Varve_Files_V1_LockHolderChanged: Protobuf.Message {
   ])
 }
 
-/// The state of the file system after all earlier events is kept. Their chunks are durable.
+/// The state of the file system after all earlier events is kept.
 public struct Varve_Files_V1_SnapshotCreated: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -863,13 +811,9 @@ public struct Varve_Files_V1_SnapshotsPruned: Protobuf.Message {
 
   public var inodes: [UInt64] = []
 
-  /// The ids of the files that have written these chunks, 16 bytes each, by which they are found after a crash.
-  public var fileIds: [ByteBuffer] = []
-
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.SnapshotsPruned", [
     .packed(1, .uint64, MemoryLayout<Self>.offset(of: \.inodes)),
-    .repeated(2, .bytes, MemoryLayout<Self>.offset(of: \.fileIds)),
   ])
 }

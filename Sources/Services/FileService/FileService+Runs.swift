@@ -1,0 +1,67 @@
+import Chunks
+import Core
+import Database
+import Disk
+import FileInterface
+import Namespace
+import Observability
+import Runtime
+
+/// A single node records its starts and clean stops, since a crash may lose the end of the log, and leaks chunks.
+extension FileService {
+  /// More names than a node makes in several minutes at full speed, and so between two syncs of its log.
+  private static let unsyncedNumbersMaximum: UInt64 = 1 << 24
+
+  func lastRun() async throws(FileOperationError) -> ServiceRun? {
+    try await read { queries throws(DatabaseError) in try await queries.lastRun() }
+  }
+
+  func beginRun(isRecovery: Bool) async throws(FileOperationError) {
+    let last = try await lastRun()
+    let hasCrashed = last?.isRunning == true
+    let hasLogFailed = await logCopies?.hasFailureMark() == true
+    if hasLogFailed {
+      logger.error(
+        "the log may have lost writes, whose chunks are kept",
+        [
+          "hint":
+            "stop the node and export the files with `varve files salvage DIRECTORY`, or give the writes up with `varve files repair --orphans`"
+        ])
+    }
+    // The chunks that an incomplete log does not know may be all that is left of files. A new generation keeps these chunks.
+    let isLogComplete = await logCopies?.confirmsLog() == true && !isRecovery && !hasLogFailed
+    let generation = (isLogComplete ? last?.generation : nil) ?? UUID.random()
+    _ = try await submit(.recordRun(ServiceRun(generation: generation, isRunning: true)))
+    try await skipLostNumbers(hasCrashed: hasCrashed, isRecovery: isRecovery)
+    try await checkpointer.sync()
+    await checkpointer.run()
+    if hasLogFailed { await logCopies?.removeFailureMarks() }
+    chunks.generation = generation
+    state.withLock { $0.followsCrash = hasCrashed }
+  }
+
+  /// Ends the run. Call it after the last client has gone.
+  public func stop() async {
+    await checkpoint()
+    if !chunks.isInCluster, garbage.count == 0, let generation = chunks.generation {
+      do { _ = try await submit(.recordRun(ServiceRun(generation: generation, isRunning: false))) } catch {
+        logger.warning("recording the stop failed", ["cause": .error(error)])
+      }
+    }
+    await logCopies?.flush()
+  }
+
+  /// Clients may still know inodes whose creation the log has lost. With the same numbers, new files would get their writes.
+  func skipLostNumbers(hasCrashed: Bool, isRecovery: Bool) async throws(FileOperationError) {
+    let mayLackSyncedEvents =
+      isRecovery || logCopies?.contradictsLog == true
+      || (hasCrashed && logCopies?.matchesLog != true)
+    guard hasCrashed || mayLackSyncedEvents else { return }
+    // Such a log does not tell how far the numbers had got, nor how often they were skipped. But they rise more slowly than the
+    // microseconds since 1970.
+    let next = mayLackSyncedEvents ? UInt64(clamping: time.wall.nanoseconds / 1000) : 0
+    _ = try await submit(.skipNumbers(count: Self.unsyncedNumbersMaximum, next: next))
+    // Otherwise the start after another power failure would skip to the same number.
+    try await checkpointer.syncLog()
+  }
+}
