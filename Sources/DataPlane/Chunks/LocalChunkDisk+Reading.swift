@@ -190,18 +190,23 @@ extension LocalChunkDisk {
   }
 
   func list(_ directory: String) async throws(ChunkError) -> (names: [ChunkFileName], folders: [String]) {
-    try await run(.read) { [self] _ throws(FileError) in
-      try chunkNames(in: directory)
+    try await run(.read) { [self] progress throws(FileError) in
+      try chunkNames(in: directory, progress)
     }
   }
 
   /// The files come first, so that a chunk which is being moved into a pack is not missed.
-  func chunkNames(in directory: String) throws(FileError) -> (names: [ChunkFileName], folders: [String]) {
+  func chunkNames(in directory: String, _ progress: DiskQueue.Progress) throws(FileError) -> (
+    names: [ChunkFileName], folders: [String]
+  ) {
     let found = try unlessDamaged { () throws(FileError) in try files.chunkNames(in: directory, root) }
     let (names, folders) = found ?? ([], [])
     guard let number = Int(directory) else { return (names, folders) }
     let known = Set(names)
-    return (names + (try packs.names(inTopDirectory: number)).filter { !known.contains($0) }, folders)
+    return (
+      names + (try packs.names(inTopDirectory: number, progress.record)).filter { !known.contains($0) },
+      folders
+    )
   }
 
   func headers(of names: [ChunkFileName]) async throws(ChunkError) -> [FoundChunk] {

@@ -226,7 +226,7 @@ final class LocalChunkDisk: ChunkDisk {
       var (chunks, corrupt) = (0, 0)
       for _ in 0..<Self.sampleMaximum where chunks < Self.sampleMaximum {
         let number = Int(random.next(below: UInt64(FolderHash.topDirectories))) + 1
-        let found = try chunkNames(in: FolderHash.directoryName(number))
+        let found = try chunkNames(in: FolderHash.directoryName(number), progress)
         let inFolder = try found.folders.first.map { folder throws(FileError) in
           try files.chunkNames(in: folder, root).names
         }
@@ -434,7 +434,7 @@ final class LocalChunkDisk: ChunkDisk {
         progress.record()
       }
       // After the files, so that none of them is moved into a pack in between.
-      reclaimAtOnce(try packs.remove(names), progress)
+      reclaimAtOnce(try packs.remove(names, progress.record), progress)
       if let failure { throw failure }
     }
   }

@@ -18,9 +18,10 @@ import Testing
     return files
   }
 
-  private static func open(_ files: any FileSystem) -> ChunkPacks {
+  private static func open(_ files: any FileSystem, locatorsFrom chunks: Int = 8192) -> ChunkPacks {
     ChunkPacks(
-      onDisk: root, files: files, unsynced: nil, time: ManualTime(), random: SeededRandom(seed: 1),
+      onDisk: root, files: files, unsynced: nil, locatorChunksMinimum: chunks, time: ManualTime(),
+      random: SeededRandom(seed: 1),
       log: .disabled)
   }
 
@@ -194,9 +195,10 @@ import Testing
     #expect(try Self.packBytes(in: files) == bytes)
   }
 
-  @Test("A disk without a free block reclaims the space of removed chunks") func fullDisk() throws {
+  @Test("A disk without a free block reclaims the space of removed chunks", arguments: [8192, 8])
+  func fullDisk(locatorsFrom chunks: Int) throws {
     let files = try Self.disk(capacityBytes: 6 << 20)
-    let packs = Self.open(files)
+    let packs = Self.open(files, locatorsFrom: chunks)
     try Self.write(try Self.chunk(0, bytes: 20_000), as: 0, to: packs)
     try Self.maintain(packs)
     var count = 1
@@ -204,6 +206,7 @@ import Testing
       while true {
         try Self.write(try Self.chunk(count, bytes: 20_000), as: count, to: packs)
         count += 1
+        if count == 100 { try Self.seal(packs) }
       }
     }
     #expect(failure?.isOutOfSpace == true)
@@ -220,16 +223,21 @@ import Testing
     }
   }
 
-  @Test("Random changes and restarts agree with a dictionary", arguments: 1...4) func model(seed: UInt64)
+  @Test(
+    "Random changes and restarts agree with a dictionary",
+    arguments: [(1, 8192), (2, 1), (3, 4), (4, 16)] as [(UInt64, Int)]) func model(
+      seed: UInt64, locatorsFrom chunks: Int
+    )
     throws
   {
     let (files, random) = (try Self.disk(), SeededRandom(seed: seed))
-    var (packs, expected) = (Self.open(files), [Int: ByteBuffer]())
-    for step in UInt64(0)..<1500 {
+    var (packs, expected) = (Self.open(files, locatorsFrom: chunks), [Int: ByteBuffer]())
+    for step in UInt64(0)..<(TestLength.isLong ? 5000 : 750) {
       let number = Int(random.next(below: 60))
       switch random.next(below: 20) {
-      case 0: packs = Self.open(files)
-      case 1...4: try packs.maintain(isShortOfSpace: step.isMultiple(of: 2))
+      case 0: packs = Self.open(files, locatorsFrom: chunks)
+      case 1...3: try packs.maintain(isShortOfSpace: step.isMultiple(of: 2))
+      case 4: try Self.maintain(packs)
       case 5...10:
         try packs.remove([Self.name(number)])
         expected[number] = nil
@@ -244,6 +252,119 @@ import Testing
     try packs.remove(expected.keys.map(Self.name))
     try Self.maintain(packs)
     #expect(try files.list(Self.root / "packs").map(\.name) == ["reserve"])
+  }
+
+  // MARK: Locators
+
+  private static func seal(_ packs: ChunkPacks, with numbers: Range<Int> = 0..<0) throws {
+    for number in numbers { try write(try chunk(number, bytes: 10), as: number, to: packs) }
+    packs.closeOpenPack()
+    try maintain(packs)
+  }
+
+  private static func chunksInMemory(of packs: ChunkPacks) -> Int {
+    packs.state.withLock { $0.table.records(of: PackedName.all(inTopDirectory: 1)).count }
+  }
+
+  private static func intact(_ numbers: Range<Int>, in packs: ChunkPacks) throws -> [Int] {
+    try numbers.filter { try packs.read(name($0))?.bytes == chunk($0, bytes: 10) }
+  }
+
+  @Test("A start reads and keeps no more for 30 times as many chunks, and a lookup reads one more page")
+  func growth() throws {
+    let costs = try [160, 4800].map { count in
+      let start = try Self.disk()
+      let earlier = Self.open(start, locatorsFrom: 100)
+      for numbers in [0..<count, count..<2 * count] { try Self.seal(earlier, with: numbers) }
+      try earlier.remove((0..<count / 4).map(Self.name))
+      let files = start.copy()
+      func bytesRead() -> Int {
+        files.faults.record.filter { $0.operation == .read }.compactMap(\.length).reduce(0, +)
+      }
+      let packs = Self.open(files)
+      try packs.check {}
+      let atStart = bytesRead()
+      #expect(try packs.read(Self.name(count + 1)) != nil)
+      let cost = (start: atStart, lookup: bytesRead() - atStart)
+      #expect(Self.chunksInMemory(of: earlier) == 0 && Self.chunksInMemory(of: packs) == 0)
+      #expect(try packs.names(inTopDirectory: 1) == (count / 4..<2 * count).map(Self.name))
+      // The removals from before the start count towards the third.
+      let bytes = try Self.packBytes(in: files)
+      try packs.remove((count / 4..<count / 5 * 2).map(Self.name))
+      #expect(packs.state.withLock { $0.table.nextToReclaim(isShortOfSpace: false) } != nil)
+      #expect(packs.state.withLock { $0.table.packs.values.reduce(0) { $0 + $1.liveBytes } } == bytes / 5 * 4)
+      return cost
+    }
+    #expect(costs[1].start == costs[0].start && costs[1].lookup == costs[0].lookup + PackLocator.pageBytes)
+  }
+
+  @Test(
+    "A power cut while locators are merged or their packs are reclaimed loses no chunk, and leaves none that cannot be removed"
+  )
+  func powerCutWithLocators() throws {
+    let start = try Self.disk()
+    let earlier = Self.open(start, locatorsFrom: 4)
+    try Self.seal(earlier, with: 0..<12)
+    for number in 12..<20 { try Self.write(try Self.chunk(number, bytes: 10), as: number, to: earlier) }
+    for run in CrashExplorer(of: start) {
+      try run.attempt {
+        let packs = Self.open(run.files, locatorsFrom: 4)
+        try Self.maintain(packs)
+        #expect(try Self.paths(".locator", in: run.files).count == 1 && Self.chunksInMemory(of: packs) == 0)
+        try packs.remove((0..<6).map(Self.name))
+        try Self.maintain(packs)
+      }
+      for survivor in run.survivors(random: 2) {
+        let packs = Self.open(survivor.files, locatorsFrom: 4)
+        #expect(try Self.intact(6..<20, in: packs).count == 14, "\(survivor)")
+        try Self.maintain(packs)
+        #expect(
+          try Self.intact(6..<20, in: Self.open(survivor.files.afterCrash(.nothing))).count == 14,
+          "\(survivor)")
+        try packs.remove((0..<20).map(Self.name))
+        #expect(try packs.names(inTopDirectory: 1).isEmpty, "\(survivor)")
+        try Self.maintain(packs)
+        #expect(
+          try [".pack", ".locator", ".new"].flatMap { try Self.paths($0, in: survivor.files) } == [],
+          "\(survivor)")
+      }
+    }
+  }
+
+  @Test(
+    "A damaged or missing locator costs no chunk, and is made again",
+    arguments: ["start", "read", "removal", "merge"])
+  func damagedLocator(foundBy finder: String) throws {
+    let start = try Self.disk()
+    for numbers in [0..<70, 70..<110] { try Self.seal(Self.open(start, locatorsFrom: 2), with: numbers) }
+    let path = try #require(try Self.paths(".locator", in: start).first)
+    let end = try start.status(of: path).bytes
+    for offset in [nil, 5, 5000, 8200] + (finder == "start" ? [end - 40, end - 8] : []) as [Int?] {
+      let files = start.copy()
+      let packs = Self.open(files, locatorsFrom: 2)
+      if finder != "start" { try packs.check {} }
+      if let offset { try Self.flip(offset, of: path, in: files) } else { try files.remove(path) }
+      if finder == "removal" { try packs.remove([Self.name(0)]) }
+      if finder == "merge" {
+        for version in UInt64(2)..<70 {
+          let name = ChunkFileName(
+            folder: Self.name(0).folder, name: ChunkName(stripe: 0, chunk: 0, version: version))
+          _ = try packs.write(
+            PackedChunk(
+              name: try #require(PackedName(name)), bytes: ByteBuffer("new"),
+              modified: Timestamp(nanoseconds: 7)))
+        }
+        try Self.seal(packs)
+      }
+      let expected = Array((finder == "removal" ? 1 : 0)..<110)
+      #expect(try Self.intact(0..<110, in: packs) == expected)
+      // The first pack has got a locator during the load.
+      #expect(Self.chunksInMemory(of: packs) <= 40)
+      try Self.maintain(packs)
+      let later = Self.open(files)
+      #expect(try Self.intact(0..<110, in: later) == expected && Self.chunksInMemory(of: later) == 0)
+      #expect(try Self.paths(".locator", in: files).count == 1)
+    }
   }
 
   @Test("A store reads, repairs and scans packed chunks") func store() async throws {

@@ -25,7 +25,7 @@ def contents(path):
 def records(pack):
     """Yields the path that each chunk would have as a file, and its `Record`; None if it was removed."""
     content, removals, offset = contents(pack), contents(pack.removesuffix("pack") + "removed"), 0
-    removed = {~number & 0xFFFFFFFF for number, _ in struct.iter_unpack("<II", removals[: len(removals) // 8 * 8])}
+    removed = {~number & 0xFFFFFFFF for (number,) in struct.iter_unpack("<I8x", removals[: len(removals) // 12 * 12])}
     # A power cut may lose the list of the removals from before the index was written.
     index = contents(pack.removesuffix("pack") + "index")
     has_index = index.startswith(b"VPK1") and len(index) % INDEX_ENTRY.size == 8

@@ -36,6 +36,26 @@ def test_deleted_chunks_free_their_space(folder):
         node.verify_and_stop()
 
 
+@pytest.mark.long
+def test_a_node_finds_old_chunks_by_locators_and_replaces_a_damaged_locator(folder):
+    settings = {"files.stripe": 8192, "files.keep_deleted": "0s", "files.lease": "1s"}
+    with start(folder, 3, settings) as node:
+        files = {write(folder / f"mnt/{number}", content): content for number in range(130) for content in [randbytes(512 << 10)]}
+        node.stop()
+        node.start().wait_until("the locators", lambda: len(list(folder.glob("d*/packs/*.locator"))) == 3)
+        node.kill()
+        flip(next(folder.glob("d0/packs/*.locator")), 10_000)
+        assert "no issues" in node.start().files("verify", "--deep")
+        node.wait_for_lines("locator is damaged")
+        before = pack_bytes(folder)
+        for path in list(files)[::2]:
+            os.unlink(path)
+            del files[path]
+        assert all(read(path) == content for path, content in files.items())
+        node.wait_until("the space", lambda: pack_bytes(folder) < 0.75 * before, ignoring=FileNotFoundError)
+        node.verify_and_stop()
+
+
 def flip_header(record):
     flip(record.pack, record.offset + 8)
 

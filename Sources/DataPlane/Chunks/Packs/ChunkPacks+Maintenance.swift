@@ -7,6 +7,7 @@ import Runtime
 extension ChunkPacks {
   /// The chunks that one step copies.
   private static let stepBytes = 128 << 10
+  private static let namesPerSearch = 32
   /// A file that gives its space to the first step on a full disk. Each step frees at least as much as it has taken.
   private static let reserveName = "reserve"
   private static let reserveBytes = 2 * stepBytes
@@ -15,24 +16,38 @@ extension ChunkPacks {
   var needsMaintenance: Bool { state.withLock { $0.needsMaintenance } }
 
   /// Takes one step. After an error, the next is due when the packs have changed or were checked.
-  func maintain(isShortOfSpace: Bool) throws(FileError) {
-    try withWriter { reclaiming throws(FileError) in
+  func maintain(isShortOfSpace: Bool, _ progress: () -> Void = {}) throws(FileError) {
+    try withWriter(progress) { work throws(FileError) in
       state.withLock { $0.needsMaintenance = false }
       // This comes first, because a pack that a crash has left may have the only other copy of a chunk that is about to be dropped.
       if let (id, usage) = state.withLock({ $0.table.packs.first { $1.phase == .closed } }) {
         return try seal(id, usage.pack)
       }
       try storeRemovals()
-      if reclaiming == nil,
-        let id = state.withLock({ $0.table.nextToReclaim(isShortOfSpace: isShortOfSpace) })
-      {
+      if var next = work.reclaiming.take() {
+        if try !reclaim(&next, progress) { work.reclaiming = next }
+      } else if let id = state.withLock({ $0.table.nextToReclaim(isShortOfSpace: isShortOfSpace) }) {
         if state.withLock({ $0.table.open?.id }) == id { closeOpenPack() }
-        reclaiming = (id, entries(of: id))
+        work.reclaiming = (id, try entriesToReclaim(of: id, progress))
         return change { _ in }
+      } else {
+        try keepReserve()
       }
-      guard var next = reclaiming.take() else { return try keepReserve() }
-      if try !reclaim(&next) { reclaiming = next }
+      do throws(FileError) { try maintainLocators(&work.locator) } catch {
+        if !error.isOutOfSpace { throw error }
+      }
     }
+  }
+
+  private func entriesToReclaim(of id: PackTable.ID, _ progress: () -> Void) throws(FileError) -> [PackEntry]
+  {
+    guard let usage = state.withLock({ $0.table.packs[id] }), usage.hasLocator else { return entries(of: id) }
+    let found = try unlessUnreadable { () throws(FileError) in try examine(usage.pack, progress) }
+    guard let (entries, phase, _) = found, phase != .damaged else {
+      change { $0.packs[id]?.phase = .damaged }
+      return []
+    }
+    return try withoutRemoved(entries, of: id).map(\.entry)
   }
 
   /// The lock is released after each top directory, so that reads go on.
@@ -66,29 +81,37 @@ extension ChunkPacks {
   }
 
   /// Copies the last chunks of a pack to the open one, and cuts them off. Returns true if nothing is left.
-  private func reclaim(_ reclaiming: inout Reclaiming) throws(FileError) -> Bool {
+  private func reclaim(_ reclaiming: inout Reclaiming, _ progress: () -> Void) throws(FileError) -> Bool {
     let id = reclaiming.id
     guard let usage = state.withLock({ $0.table.packs[id] }), usage.phase == .sealed else { return true }
     let pack = usage.pack
-    var (chunks, bytes) = ([PackedChunk](), 0)
+    var (moved, former, bytes) = ([PackEntry](), [PackRecord](), 0)
+    while !reclaiming.entries.isEmpty, bytes < Self.stepBytes {
+      let batch = Array(reclaiming.entries.suffix(Self.namesPerSearch))
+      let found = try records(of: Set(batch.map(\.name)).map { $0...$0 }, progress)
+      let byName = Dictionary(grouping: found) { $0.entry.name }
+      for entry in batch.reversed() where bytes < Self.stepBytes {
+        reclaiming.entries.removeLast()
+        guard let records = byName[entry.name], records.last?.id == id, records.last?.entry == entry else {
+          continue
+        }
+        moved.append(entry)
+        former += records
+        bytes += entry.end - entry.offset
+      }
+    }
+    var chunks: [PackedChunk] = []
     let file: File
     do throws(FileError) {
       file = try files.open(directory / pack.fileName, [.read, .write])
-      while let entry = reclaiming.entries.last {
-        if state.withLock({ $0.table.find(entry.name)?.id }) == id {
-          if bytes >= Self.stepBytes { break }
-          chunks.append(try read(entry, of: pack, in: file))
-          bytes += entry.end - entry.offset
-        }
-        reclaiming.entries.removeLast()
-      }
+      for entry in moved { chunks.append(try read(entry, of: pack, in: file)) }
     } catch {
       if error.isGone { invalidate() }
       if !error.isOutOfDescriptors { change { $0.packs[id]?.phase = .damaged } }
       throw error
     }
     if !chunks.isEmpty {
-      try usingReserve { () throws(FileError) in try append(chunks, syncs: true).close() }
+      try usingReserve { () throws(FileError) in try append(chunks, replacing: former, syncs: true).close() }
     }
     let end = reclaiming.entries.last?.end ?? 0
     try file.truncate(to: end)
@@ -122,7 +145,7 @@ extension ChunkPacks {
     }
   }
 
-  private func remove(file path: FilePath) throws(FileError) {
+  func remove(file path: FilePath) throws(FileError) {
     if try unsynced?.remove(path, in: files) != nil { return }
     _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) }
   }

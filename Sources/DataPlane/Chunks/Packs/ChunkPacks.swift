@@ -15,6 +15,7 @@ final class ChunkPacks: Sendable {
     var (invalidations, loaded) = (1, 0)
     /// False while `maintain` would find nothing to do.
     var needsMaintenance = false
+    var damagedLocators: Set<FilePath> = []
   }
 
   /// Keeps a pack open from one read to the next, for the length of one call of the disk.
@@ -24,6 +25,12 @@ final class ChunkPacks: Sendable {
 
   /// The pack whose space is being reclaimed, and its chunks in the order of their offsets.
   typealias Reclaiming = (id: PackTable.ID, entries: [PackEntry])
+
+  /// The maintenance that is under way.
+  struct Work {
+    var reclaiming: Reclaiming?
+    var locator: LocatorBuilder?
+  }
 
   static let directoryName = "packs"
   /// A bad sector costs the chunks in one such block of a pack that has no index.
@@ -39,18 +46,20 @@ final class ChunkPacks: Sendable {
   /// Never held during a call of the file system, so that a write which hangs holds up no read.
   let state = LockedValue(State())
   /// Held during each change of the files.
-  private let writer = LockedValue<Reclaiming?>(nil)
+  private let writer = LockedValue(Work())
+  /// The places of sealed packs stay in memory until there are so many.
+  let locatorChunksMinimum: Int
   private let time: any TimeSource
-  private let random: any RandomSource
+  let random: any RandomSource
   let log: Logger
 
   init(
     onDisk root: FilePath, files: any FileSystem, unsynced: UnsyncedFiles?, isReadOnly: Bool = false,
-    time: any TimeSource,
+    locatorChunksMinimum: Int = 8192, time: any TimeSource,
     random: any RandomSource, log: Logger
   ) {
     (self.root, directory, self.files) = (root, root / Self.directoryName, files)
-    self.isReadOnly = isReadOnly
+    (self.isReadOnly, self.locatorChunksMinimum) = (isReadOnly, locatorChunksMinimum)
     (self.unsynced, self.time, self.random, self.log) = (unsynced, time, random, log)
   }
 
@@ -67,17 +76,20 @@ final class ChunkPacks: Sendable {
     }
   }
 
+  /// `body` runs again if it has met a damaged locator, so it has to find records before it changes any.
   func withWriter<Output>(
-    _ progress: () -> Void = {}, _ body: (inout Reclaiming?) throws(FileError) -> Output
+    _ progress: () -> Void = {}, _ body: (inout Work) throws(FileError) -> Output
   ) throws(FileError) -> Output {
-    try writer.withLock { reclaiming throws(FileError) in
-      let (wanted, loaded) = state.withLock { ($0.invalidations, $0.loaded) }
-      if wanted != loaded {
-        let table = try load(progress)
-        reclaiming = nil
-        state.withLock { ($0.table, $0.loaded, $0.needsMaintenance) = (table, wanted, true) }
+    try writer.withLock { work throws(FileError) in
+      try repeatingAfterLostLocator { () throws(FileError) in
+        let (wanted, loaded) = state.withLock { ($0.invalidations, $0.loaded) }
+        if wanted != loaded {
+          work = Work()
+          let table = try load(progress)
+          state.withLock { ($0.table, $0.loaded, $0.needsMaintenance) = (table, wanted, true) }
+        }
+        return try body(&work)
       }
-      return try body(&reclaiming)
     }
   }
 
@@ -98,15 +110,22 @@ final class ChunkPacks: Sendable {
     try withTable(progress) { _ in }
   }
 
-  private func list() throws(FileError) -> [Pack] {
-    let entries = try FileError.nilIfNotFound { () throws(FileError) in try files.list(directory) }
-    return (entries ?? []).compactMap { Pack(fileName: $0.name) }.sorted()
+  private func fileNames() throws(FileError) -> [String] {
+    try FileError.nilIfNotFound { () throws(FileError) in try files.list(directory).map(\.name) } ?? []
   }
 
-  /// It changes no file. Of several records with one name, the last counts.
+  private func list() throws(FileError) -> [Pack] {
+    try fileNames().compactMap { Pack(fileName: $0) }.sorted()
+  }
+
+  /// It changes no pack. Of several records with one name, the last counts.
   private func load(_ progress: () -> Void) throws(FileError) -> PackTable {
-    var table = PackTable()
-    for pack in try list() {
+    let names = try fileNames()
+    var (table, writesLocators) = (try loadLocators(among: names, progress), !isReadOnly)
+    for pack in Set(names.compactMap { Pack(fileName: $0) }).subtracting(table.packs.values.map(\.pack))
+      .sorted()
+    {
+      if writesLocators { writesLocators = writeLocatorWhileLoading(&table, progress) }
       progress()
       let found = try unlessUnreadable { () throws(FileError) in try examine(pack, progress) }
       let (entries, phase, bytes) = found ?? ([], .damaged, 0)
@@ -119,10 +138,9 @@ final class ChunkPacks: Sendable {
           ])
       }
       let id = table.add(pack, phase, bytes: bytes)
-      let removed = try contents(of: pack.removalsName).map(pack.offsets) ?? []
+      let kept = pack.offsets(of: entries, notInRemovals: try contents(of: pack.removalsName) ?? ByteBuffer())
       for entry in entries where entry.end <= bytes {
-        table.insert(entry, in: id, listsRemoval: false)
-        if removed.contains(entry.offset) { table.remove(entry.name, listsRemoval: false) }
+        if kept.contains(entry.offset) { table.insert(entry, in: id) } else { table.forget(entry.name) }
       }
     }
     return table
@@ -140,7 +158,7 @@ final class ChunkPacks: Sendable {
     return nil
   }
 
-  private func examine(_ pack: Pack, _ progress: () -> Void) throws(FileError) -> (
+  func examine(_ pack: Pack, _ progress: () -> Void) throws(FileError) -> (
     [PackEntry], PackTable.Phase, Int
   ) {
     let file = try files.open(directory / pack.fileName, .read)
@@ -167,7 +185,7 @@ final class ChunkPacks: Sendable {
     return (entries, isWhole && !isUnknown ? .closed : .damaged, length)
   }
 
-  private func contents(of name: String) throws(FileError) -> ByteBuffer? {
+  func contents(of name: String) throws(FileError) -> ByteBuffer? {
     try unlessUnreadable { () throws(FileError) in
       try files.contents(of: directory / name, bytesMaximum: Pack.bytesMaximum)
     }
@@ -185,8 +203,21 @@ final class ChunkPacks: Sendable {
 
   // MARK: Reading
 
-  func names(inTopDirectory number: Int) throws(FileError) -> [ChunkFileName] {
-    try withTable { $0.names(inTopDirectory: number) }.map(\.fileName)
+  private func find(_ names: ClosedRange<PackedName>, _ progress: () -> Void = {}) throws(FileError)
+    -> [PackRecord]
+  {
+    try repeatingAfterLostLocator { () throws(FileError) in
+      try withTable(progress) { _ in }
+      return try records(of: [names], progress)
+    }
+  }
+
+  func names(inTopDirectory number: Int, _ progress: () -> Void = {}) throws(FileError) -> [ChunkFileName] {
+    guard 1...FolderHash.topDirectories ~= number else { return [] }
+    var seen: Set<PackedName> = []
+    return try find(PackedName.all(inTopDirectory: number), progress).compactMap {
+      seen.insert($0.entry.name).inserted ? $0.entry.name.fileName : nil
+    }
   }
 
   /// Returns nil if the chunk is in no pack, or if it is intact but the next start would not find its record. A corrupt chunk is
@@ -197,6 +228,9 @@ final class ChunkPacks: Sendable {
     }
     guard let (chunk, pack, entry) = found else { return nil }
     guard chunk.hasDamagedRecord else { return chunk }
+    // The record may have been freed meanwhile, and read as zeros.
+    guard let current = try find(entry.name...entry.name).last else { return nil }
+    if (current.pack, current.entry) != (pack, entry) { return try read(name, with: reader) }
     if chunk.isIntact { return isReadOnly || rewrite(chunk, from: entry, of: pack) ? chunk : nil }
     // A repair may have written the chunk as a file, and the removal of this record may have been lost.
     return try files.exists(root / name.path) ? nil : chunk
@@ -213,7 +247,7 @@ final class ChunkPacks: Sendable {
   /// Returns the path of the pack that has a chunk, if any does.
   func path(of name: ChunkFileName) throws(FileError) -> FilePath? {
     guard let name = PackedName(name) else { return nil }
-    return try withTable { $0.find(name)?.pack }.map { directory / $0.fileName }
+    return try find(name...name).last.map { directory / $0.pack.fileName }
   }
 
   func read(_ entry: PackEntry, of pack: Pack, in file: File) throws(FileError) -> PackedChunk {
@@ -227,26 +261,21 @@ final class ChunkPacks: Sendable {
   ) throws(FileError) -> Output? {
     guard let name = PackedName(name) else { return nil }
     var missed: (Pack, PackEntry)?
-    while let (_, pack, entry) = try withTable({}, { $0.find(name) }) {
+    while let (_, pack, entry) = try find(name...name).last {
       do throws(FileError) {
         let kept = reader.last.take().flatMap { $0.pack == pack ? $0.file : nil }
         let file = if let kept { kept } else { try files.open(directory / pack.fileName, .read) }
         let output = try body(file, pack, entry)
         reader.last = (pack, file)
-        // Otherwise the record may have been freed meanwhile, and read as zeros.
-        if isCurrent(entry, of: pack) { return output }
+        return output
       } catch {
         guard error.isGone, missed.map({ $0 != (pack, entry) }) ?? true else { throw error }
         missed = (pack, entry)
         // Unless the chunk has just been moved, another program has removed the pack or cut it short.
-        if state.withLock({ $0.table.find(name)?.pack == pack }) { invalidate() }
+        if try find(name...name).last?.pack == pack { invalidate() }
       }
     }
     return nil
-  }
-
-  private func isCurrent(_ entry: PackEntry, of pack: Pack) -> Bool {
-    state.withLock { $0.table.find(entry.name).map { ($0.pack, $0.entry) == (pack, entry) } } == true
   }
 
   // MARK: Writing
@@ -256,8 +285,9 @@ final class ChunkPacks: Sendable {
     let path = directory / pack.fileName
     do throws(FileError) {
       try withWriter { _ throws(FileError) in
-        guard isCurrent(entry, of: pack) else { return }
-        try append([chunk], syncs: true).close()
+        let former = try records(of: [entry.name...entry.name])
+        guard let last = former.last, (last.pack, last.entry) == (pack, entry) else { return }
+        try append([chunk], replacing: former, syncs: true).close()
         try storeRemovals()
         log.warning("damaged record rewritten", ["path": .describing(path), "offset": .int(entry.offset)])
       }
@@ -271,8 +301,9 @@ final class ChunkPacks: Sendable {
   /// Adds a chunk in the place of any with its name, and returns whether there was one.
   func write(_ chunk: PackedChunk) throws(FileError) -> Bool {
     let (file, replaces) = try withWriter { _ throws(FileError) in
-      let replaces = state.withLock { $0.table.find(chunk.name) != nil }
-      let file = try append([chunk], syncs: false)
+      let former = try records(of: [chunk.name...chunk.name])
+      let replaces = !former.isEmpty
+      let file = try append([chunk], replacing: former, syncs: false)
       if replaces { try storeRemovals() }
       return (file, replaces)
     }
@@ -290,7 +321,8 @@ final class ChunkPacks: Sendable {
   }
 
   /// Call it within `withWriter`. After an error the chunks are where they were.
-  func append(_ chunks: [PackedChunk], syncs: Bool) throws(FileError) -> File {
+  func append(_ chunks: [PackedChunk], replacing former: [PackRecord], syncs: Bool) throws(FileError) -> File
+  {
     let (id, pack, start) = try openPack()
     var (bytes, entries) = (ByteBuffer(), [PackEntry]())
     for chunk in chunks {
@@ -311,7 +343,8 @@ final class ChunkPacks: Sendable {
       throw error
     }
     state.withLock { state in
-      for entry in entries { state.table.insert(entry, in: id, listsRemoval: true) }
+      state.table.remove(former)
+      for entry in entries { state.table.insert(entry, in: id) }
       state.table.packs[id]?.bytes = start + bytes.count
     }
     if start + bytes.count >= Pack.bytesGoal { closeOpenPack() }
@@ -346,13 +379,14 @@ final class ChunkPacks: Sendable {
 
   /// Removes those of the chunks that are in packs, and returns the places of their records.
   @discardableResult
-  func remove(_ names: [ChunkFileName]) throws(FileError) -> [Pack: [PackEntry]] {
-    let names = names.compactMap(PackedName.init)
+  func remove(_ names: [ChunkFileName], _ progress: () -> Void = {}) throws(FileError) -> [Pack: [PackEntry]]
+  {
+    let names = Set(names.compactMap { PackedName($0) }).sorted()
     if names.isEmpty { return [:] }
-    return try withWriter { _ throws(FileError) in
-      let found = state.withLock { state in names.compactMap { state.table.find($0) } }
+    return try withWriter(progress) { _ throws(FileError) in
+      let found = try records(of: names.map { $0...$0 }, progress)
       if found.isEmpty { return [:] }
-      change { table in for name in names { table.remove(name) } }
+      change { $0.remove(found) }
       try storeRemovals()
       return Dictionary(grouping: found) { $0.pack }.mapValues { $0.map(\.entry) }
     }
@@ -364,7 +398,7 @@ final class ChunkPacks: Sendable {
       do throws(FileError) {
         let file = try files.open(directory / usage.pack.removalsName, [.write, .create])
         let end = try file.status().bytes / Pack.removalBytes * Pack.removalBytes
-        try file.write(usage.pack.removals(of: usage.removals), at: end)
+        try file.write(usage.pack.removals(of: usage.removals, leaving: usage.liveBytes), at: end)
         if let unsynced {
           try unsynced.add(file, at: file.path, newIn: end == 0 ? [directory] : [])
         } else {

@@ -28,9 +28,9 @@ extension LocalChunkDisk {
     for step in 0..<Self.stepsMaximum {
       if Task.isCancelled || device == nil || isBusy && step >= Self.busyStepsMaximum { return }
       guard packs.needsMaintenance else { return }
-      try await run(.change) { [self] _ throws(FileError) in
+      try await run(.change) { [self] progress throws(FileError) in
         // If another disk is mounted at the path, the next check reports that.
-        if isInPlace { try packs.maintain(isShortOfSpace: try isShortOfSpace()) }
+        if isInPlace { try packs.maintain(isShortOfSpace: try isShortOfSpace(), progress.record) }
       }
     }
   }
@@ -46,7 +46,7 @@ extension LocalChunkDisk {
       guard !removed.isEmpty, isInPlace, try isShortOfSpace() else { return }
       try packs.punchHoles(for: removed)
       for _ in 0..<Self.busyStepsMaximum where packs.needsMaintenance {
-        try packs.maintain(isShortOfSpace: true)
+        try packs.maintain(isShortOfSpace: true, progress.record)
         progress.record()
       }
     } catch {

@@ -11,7 +11,7 @@ struct PackedName: Hashable, Sendable {
   private static let patchBit: UInt16 = 1 << 15
 
   private let fileID: UUID
-  private let version: UInt64
+  let version: UInt64
   private let stripe: UInt32
   let topDirectory: UInt16
   private let chunk: UInt8
@@ -79,6 +79,25 @@ struct PackedName: Hashable, Sendable {
   }
 }
 
+/// The order of locators.
+extension PackedName: Comparable {
+  static func < (left: Self, right: Self) -> Bool {
+    if left.topDirectory != right.topDirectory { return left.topDirectory < right.topDirectory }
+    if left.version != right.version { return left.version < right.version }
+    return (left.fileID, left.isPatch ? 1 : 0, left.stripe, left.chunk)
+      < (right.fileID, right.isPatch ? 1 : 0, right.stripe, right.chunk)
+  }
+
+  static func all(inTopDirectory number: Int) -> ClosedRange<Self> {
+    Self(inTopDirectory: number, bits: 0)...Self(inTopDirectory: number, bits: .max)
+  }
+
+  private init(inTopDirectory number: Int, bits: UInt64) {
+    (topDirectory, version, fileID) = (UInt16(number), bits, UUID(high: bits, low: bits))
+    (isPatch, stripe, chunk) = (bits != 0, UInt32(clamping: bits), UInt8(clamping: bits))
+  }
+}
+
 /// A chunk with all that its own file would have.
 struct PackedChunk: Sendable {
   let name: PackedName
@@ -113,11 +132,11 @@ struct Pack: Hashable, Comparable, Sendable {
   /// The data of a chunk of 64 KiB fits with any header.
   static let chunkBytesMaximum = (64 << 10) + ChunkHeader.bytesMaximum
   static let recordHeaderBytes = 55
-  static let removalBytes = 8
+  static let removalBytes = 12
 
   /// `VPK1`
   private static let magic: UInt32 = 0x314B_5056
-  private static let indexEntryBytes = PackedName.byteCount + 8
+  static let indexEntryBytes = PackedName.byteCount + 8
 
   /// Later packs have higher numbers.
   let number: UInt64
@@ -126,16 +145,16 @@ struct Pack: Hashable, Comparable, Sendable {
   init(number: UInt64, salt: UInt32) { (self.number, self.salt) = (number, salt) }
 
   /// Returns nil unless the text is exactly the `fileName` of a pack.
-  init?(fileName: String) {
-    let parts = fileName.dropLast(5).split(separator: "-")
+  init?(fileName: String, suffix: String = ".pack") {
+    let parts = fileName.dropLast(suffix.count).split(separator: "-")
     guard parts.count == 2, let number = UInt64(parts[0]), number < 1 << 62,
       let salt = UInt32(parts[1], radix: 16)
     else { return nil }
     self.init(number: number, salt: salt)
-    guard self.fileName == fileName else { return nil }
+    guard stem + suffix == fileName else { return nil }
   }
 
-  private var stem: String { "\(number)-\(String(salt, radix: 16))" }
+  var stem: String { "\(number)-\(String(salt, radix: 16))" }
   var fileName: String { stem + ".pack" }
   var indexName: String { stem + ".index" }
   var removalsName: String { stem + ".removed" }
@@ -148,12 +167,12 @@ struct Pack: Hashable, Comparable, Sendable {
     return checksum.value
   }
 
-  private func appendChecksum(to bytes: inout ByteBuffer, from start: Int = 0) {
+  func appendChecksum(to bytes: inout ByteBuffer, from start: Int = 0) {
     bytes.append(littleEndian: bytes.withReadableBytes { checksum(of: $0, start..<$0.count) })
   }
 
   /// True if a range of bytes ends with the checksum of the others.
-  private func isIntact(_ bytes: UnsafeRawBufferPointer, _ range: Range<Int>) -> Bool {
+  func isIntact(_ bytes: UnsafeRawBufferPointer, _ range: Range<Int>) -> Bool {
     bytes.number(at: range.upperBound - 4) == checksum(of: bytes, range.dropLast(4))
   }
 
@@ -210,11 +229,7 @@ struct Pack: Hashable, Comparable, Sendable {
   func index(of entries: [PackEntry]) -> ByteBuffer {
     var bytes = ByteBuffer(capacity: 8 + entries.count * Self.indexEntryBytes)
     bytes.append(littleEndian: Self.magic)
-    for entry in entries {
-      entry.name.append(to: &bytes)
-      bytes.append(littleEndian: UInt32(entry.chunkBytes))
-      bytes.append(littleEndian: UInt32(entry.offset))
-    }
+    for entry in entries { entry.append(to: &bytes) }
     appendChecksum(to: &bytes)
     return bytes
   }
@@ -228,8 +243,7 @@ struct Pack: Hashable, Comparable, Sendable {
       else { return nil }
       var entries: [PackEntry] = []
       for start in stride(from: 4, to: bytes.count - 4, by: Self.indexEntryBytes) {
-        let offset = Int(bytes.number(at: start + PackedName.byteCount + 4, UInt32.self))
-        guard let entry = PackEntry(in: bytes, at: start, offset: offset), offset >= entries.last?.end ?? 0
+        guard let entry = PackEntry(in: bytes, at: start), entry.offset >= entries.last?.end ?? 0
         else { return nil }
         entries.append(entry)
       }
@@ -239,29 +253,56 @@ struct Pack: Hashable, Comparable, Sendable {
 
   // MARK: Removals
 
-  func removals(of offsets: [Int]) -> ByteBuffer {
+  func removals(of offsets: [Int], leaving liveBytes: Int) -> ByteBuffer {
     var bytes = ByteBuffer(capacity: offsets.count * Self.removalBytes)
     for offset in offsets {
       // With a checksum that begins at 0, zeros would otherwise remove the first record.
       bytes.append(littleEndian: ~UInt32(offset))
-      appendChecksum(to: &bytes, from: bytes.count - 4)
+      bytes.append(littleEndian: UInt32(clamping: liveBytes))
+      appendChecksum(to: &bytes, from: bytes.count - 8)
     }
     return bytes
   }
 
   /// Skips damaged entries. Their chunks are back, as orphans.
-  func offsets(inRemovals removals: ByteBuffer) -> Set<Int> {
+  func offsets(of entries: [PackEntry], notInRemovals removals: ByteBuffer) -> Set<Int> {
+    var offsets = Set(entries.map(\.offset))
+    guard let lowest = offsets.min(), let highest = offsets.max() else { return [] }
     removals.withReadableBytes { bytes in
-      let starts = stride(from: 0, through: bytes.count - Self.removalBytes, by: Self.removalBytes)
-      return Set(
-        starts.filter { isIntact(bytes, $0..<$0 + Self.removalBytes) }.map {
-          Int(~bytes.number(at: $0, UInt32.self))
-        })
+      for start in stride(from: 0, through: bytes.count - Self.removalBytes, by: Self.removalBytes) {
+        let offset = Int(~bytes.number(at: start, UInt32.self))
+        // The search for one chunk ends here for all other entries.
+        guard offset >= lowest, offset <= highest, offsets.contains(offset) else { continue }
+        if isIntact(bytes, start..<start + Self.removalBytes) { offsets.remove(offset) }
+      }
+    }
+    return offsets
+  }
+
+  /// Returns nil if no entry is intact.
+  func liveBytes(inRemovals removals: ByteBuffer) -> Int? {
+    removals.withReadableBytes { bytes in
+      stride(from: 0, through: bytes.count - Self.removalBytes, by: Self.removalBytes).reversed()
+        .first { isIntact(bytes, $0..<$0 + Self.removalBytes) }.map {
+          Int(bytes.number(at: $0 + 4, UInt32.self))
+        }
     }
   }
 }
 
 extension PackEntry {
+  /// Reads an entry of an index or a locator.
+  init?(in bytes: UnsafeRawBufferPointer, at start: Int) {
+    self.init(
+      in: bytes, at: start, offset: Int(bytes.number(at: start + PackedName.byteCount + 4, UInt32.self)))
+  }
+
+  func append(to bytes: inout ByteBuffer) {
+    name.append(to: &bytes)
+    bytes.append(littleEndian: UInt32(chunkBytes))
+    bytes.append(littleEndian: UInt32(offset))
+  }
+
   /// Reads a name and the length after it.
   fileprivate init?(in bytes: UnsafeRawBufferPointer, at start: Int, offset: Int) {
     let count = Int(bytes.number(at: start + PackedName.byteCount, UInt32.self))
@@ -271,7 +312,7 @@ extension PackEntry {
 }
 
 extension UnsafeRawBufferPointer {
-  fileprivate func number<Value: FixedWidthInteger & BitwiseCopyable>(
+  func number<Value: FixedWidthInteger & BitwiseCopyable>(
     at offset: Int, _: Value.Type = Value.self
   ) -> Value {
     Value(littleEndian: loadUnaligned(fromByteOffset: offset, as: Value.self))

@@ -1,4 +1,8 @@
-/// The places of a disk's packed chunks, and the choice of the pack whose space is reclaimed next. It does no I/O.
+import Disk
+
+typealias PackRecord = (id: PackTable.ID, pack: Pack, entry: PackEntry)
+
+/// A disk's packs and locators, the places of the chunks that no locator has yet, and the choice of the next work. It does no I/O.
 struct PackTable {
   /// A pack's number in this table. It is shorter than a `Pack`, since every chunk has one.
   typealias ID = UInt32
@@ -18,6 +22,8 @@ struct PackTable {
     var phase: Phase
     var bytes: Int
     fileprivate(set) var liveBytes = 0
+    fileprivate(set) var hasLocator = false
+    fileprivate(set) var chunksInMemory = 0
     /// The offsets of removed records that the pack's list lacks so far.
     var removals: [Int] = []
 
@@ -39,7 +45,11 @@ struct PackTable {
   private var openID: ID?
   /// By top directory.
   private var places = [[PackedName: Place]](repeating: [:], count: FolderHash.topDirectories + 1)
-  private(set) var nextNumber: UInt64 = 1
+  /// For a pack or a locator.
+  var nextNumber: UInt64 = 1
+  var locators: [PackLocator] = []
+  /// Locators that are no longer used, and are to be removed.
+  var obsoleteFiles: [FilePath] = []
 
   /// The pack that takes new chunks, if there is one.
   var open: (id: ID, usage: Usage)? {
@@ -60,17 +70,17 @@ struct PackTable {
 
   // MARK: Chunks
 
-  func find(_ name: PackedName) -> (id: ID, pack: Pack, entry: PackEntry)? {
-    guard let place = places[Int(name.topDirectory)][name], let pack = packs[place.pack]?.pack else {
-      return nil
+  /// Returns the records in memory for one name, or for all names of a top directory.
+  func records(of names: ClosedRange<PackedName>) -> [PackRecord] {
+    func record(_ name: PackedName, _ place: Place?) -> PackRecord? {
+      guard let place, let pack = packs[place.pack]?.pack else { return nil }
+      return (
+        place.pack, pack, PackEntry(name: name, offset: Int(place.offset), chunkBytes: Int(place.chunkBytes))
+      )
     }
-    return (
-      place.pack, pack, PackEntry(name: name, offset: Int(place.offset), chunkBytes: Int(place.chunkBytes))
-    )
-  }
-
-  func names(inTopDirectory number: Int) -> [PackedName] {
-    places.indices.contains(number) ? Array(places[number].keys) : []
+    let (first, places) = (names.lowerBound, places[Int(names.lowerBound.topDirectory)])
+    if first == names.upperBound { return record(first, places[first]).map { [$0] } ?? [] }
+    return places.compactMap { record($0.key, $0.value) }
   }
 
   /// The chunks of one top directory that are in a pack.
@@ -81,20 +91,85 @@ struct PackTable {
     }
   }
 
-  /// Adds a chunk in the place of any with its name.
-  ///
-  /// - Parameter listsRemoval: false if the new record may not be durable, and must not take the old one with it.
-  mutating func insert(_ entry: PackEntry, in id: ID, listsRemoval: Bool) {
-    remove(entry.name, listsRemoval: listsRemoval)
+  /// Adds a chunk in the place of any in memory with its name. It lists no removal, since the new record may not be durable.
+  mutating func insert(_ entry: PackEntry, in id: ID) {
+    forget(entry.name)
     places[Int(entry.name.topDirectory)][entry.name] = Place(
       pack: id, offset: UInt32(entry.offset), chunkBytes: UInt32(entry.chunkBytes))
     packs[id]?.liveBytes += entry.end - entry.offset
+    packs[id]?.chunksInMemory += 1
   }
 
-  mutating func remove(_ name: PackedName, listsRemoval: Bool = true) {
+  mutating func forget(_ name: PackedName) {
     guard let place = places[Int(name.topDirectory)].removeValue(forKey: name) else { return }
     packs[place.pack]?.liveBytes -= Pack.recordHeaderBytes + Int(place.chunkBytes)
-    if listsRemoval { packs[place.pack]?.removals.append(Int(place.offset)) }
+    packs[place.pack]?.chunksInMemory -= 1
+  }
+
+  mutating func remove(_ records: [PackRecord]) {
+    for (id, _, entry) in records {
+      if packs[id]?.hasLocator == true {
+        packs[id]?.liveBytes -= entry.end - entry.offset
+      } else {
+        forget(entry.name)
+      }
+      packs[id]?.removals.append(entry.offset)
+    }
+  }
+
+  // MARK: Locators
+
+  var packsForLocator: [ID] { packs.compactMap { $1.phase == .sealed && !$1.hasLocator ? $0 : nil } }
+  var chunksForLocator: Int { packs.values.reduce(0) { $0 + ($1.phase == .sealed ? $1.chunksInMemory : 0) } }
+
+  mutating func add(_ member: PackLocator.Member, liveBytes: Int) -> ID {
+    let id = add(member.pack, .sealed, bytes: member.bytes)
+    packs[id]?.liveBytes = liveBytes
+    packs[id]?.hasLocator = true
+    return id
+  }
+
+  /// Lets a new locator take the place of its sources.
+  mutating func adopt(_ locator: PackLocator) {
+    let ids = Set(locator.members.compactMap(\.id))
+    for id in ids {
+      packs[id]?.hasLocator = true
+      packs[id]?.chunksInMemory = 0
+    }
+    for number in places.indices where !places[number].isEmpty {
+      places[number] = places[number].filter { !ids.contains($1.pack) }
+    }
+    drop(locators.filter { !ids.isDisjoint(with: $0.members.compactMap(\.id)) })
+    locators.append(locator)
+  }
+
+  mutating func dropUnusedLocators() { drop(locators.filter { usedChunks(of: $0) == 0 }) }
+
+  private mutating func drop(_ unused: [PackLocator]) {
+    obsoleteFiles += unused.map(\.path)
+    locators.removeAll { locator in unused.contains { $0.name == locator.name } }
+  }
+
+  private func usedChunks(of locator: PackLocator) -> Int {
+    locator.members.reduce(0) { sum, member in
+      member.id.flatMap { packs[$0] } == nil ? sum : sum + member.chunks
+    }
+  }
+
+  /// True if most of a locator is about packs that are gone.
+  func isWasteful(_ locator: PackLocator) -> Bool {
+    2 * usedChunks(of: locator) < locator.members.reduce(0) { $0 + $1.chunks }
+  }
+
+  /// The locators that the next one replaces. Each that stays is more than twice as large, so their number is logarithmic.
+  func locatorsToMerge(chunksMaximum: Int) -> [PackLocator] {
+    var total = chunksForLocator
+    return locators.sorted { usedChunks(of: $0) < usedChunks(of: $1) }.filter { locator in
+      let chunks = usedChunks(of: locator)
+      guard chunks <= 2 * total || isWasteful(locator), total + chunks <= chunksMaximum else { return false }
+      total += chunks
+      return true
+    }
   }
 
   // MARK: Reclaiming
@@ -109,7 +184,7 @@ struct PackTable {
       usage.bytes == 0 ? 1 : Double(usage.deadBytes) / Double(usage.bytes)
     }
     let wasteful = candidates.filter { _, usage in
-      if usage.liveBytes == 0 { return true }
+      if usage.liveBytes <= 0 { return true }
       if isShortOfSpace { return deadShare(usage) >= 1.0 / 32 }
       return usage.phase == .open
         ? deadShare(usage) >= 0.75 && usage.deadBytes >= Self.shortBytes : deadShare(usage) >= 1.0 / 3
