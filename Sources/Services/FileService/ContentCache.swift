@@ -22,6 +22,9 @@ final class ContentCache: Sendable {
     var uses: UInt64 = 0
   }
 
+  /// The memory of an entry besides its content: its slot in the dictionary, and the header of its buffer.
+  private static let overheadBytes = 256
+
   private let bytesMaximum: Int
   private let state = LockedValue(State())
 
@@ -41,14 +44,14 @@ final class ContentCache: Sendable {
     state.withLock { state in
       state.uses += 1
       let old = state.entries.updateValue(Entry(content: content, lastUse: state.uses), forKey: key)
-      state.bytes += content.count - (old?.content.count ?? 0)
+      state.bytes += content.count - (old?.content.count ?? -Self.overheadBytes)
       if state.bytes <= bytesMaximum { return }
       // A quarter at once, so that the search for the oldest is rare.
       // The new entry stays, or each part of a large stripe would read all of it again.
       for (key, entry) in state.entries.sorted(by: { $0.value.lastUse < $1.value.lastUse }).dropLast() {
         if state.bytes <= bytesMaximum / 4 * 3 { break }
         state.entries[key] = nil
-        state.bytes -= entry.content.count
+        state.bytes -= entry.content.count + Self.overheadBytes
       }
     }
   }
