@@ -1,6 +1,9 @@
 -- One row. next_number: that of the next inode, and of the next name in any directory. inodes: how many there are.
 -- is_running, chunk_generation: of the last event RunChanged. scrub_...: of the last event Scrubbed.
 -- last_snapshot: the number of the last snapshot that was created, even if it is deleted.
+-- changed_ns: the time of the last change of an inode.
+-- files, size_..., named_bytes: the number, the sizes and the stored_bytes of the regular files with a name. The sizes of sparse files can
+-- add up to more than 63 bits, so their upper and lower 32 bits are summed apart. deleted_bytes: the stored_bytes of the other files.
 CREATE TABLE file_system (
   single INTEGER NOT NULL CHECK (single = 1),
   next_number INTEGER NOT NULL,
@@ -12,6 +15,12 @@ CREATE TABLE file_system (
   scrub_began_ms INTEGER NOT NULL,
   last_snapshot INTEGER NOT NULL DEFAULT 0,
   snapshots_changed_ns INTEGER NOT NULL DEFAULT 0,
+  changed_ns INTEGER NOT NULL DEFAULT 0,
+  files INTEGER NOT NULL DEFAULT 0,
+  size_high INTEGER NOT NULL DEFAULT 0,
+  size_low INTEGER NOT NULL DEFAULT 0,
+  named_bytes INTEGER NOT NULL DEFAULT 0,
+  deleted_bytes INTEGER NOT NULL DEFAULT 0,
   PRIMARY KEY (single)
 ) STRICT, WITHOUT ROWID;
 
@@ -89,6 +98,20 @@ CREATE TABLE stripes (
   origin BLOB,
   origin_folder TEXT,
   PRIMARY KEY (inode, stripe)
+) STRICT, WITHOUT ROWID;
+
+-- The number and the content of the stripes with one layout. The number may be 0.
+-- until: 0 for files with a name, and -1 for deleted files. Otherwise since and until are those of kept_stripes that a snapshot has.
+CREATE TABLE stripe_groups (
+  disks TEXT NOT NULL,
+  data_chunks INTEGER NOT NULL,
+  parity_chunks INTEGER NOT NULL,
+  policy_data_chunks INTEGER NOT NULL,
+  since INTEGER NOT NULL,
+  until INTEGER NOT NULL,
+  stripes INTEGER NOT NULL,
+  bytes INTEGER NOT NULL,
+  PRIMARY KEY (disks, data_chunks, parity_chunks, policy_data_chunks, since, until)
 ) STRICT, WITHOUT ROWID;
 
 -- Files without a name that can still be restored: where they were last.

@@ -51,7 +51,7 @@ public struct FileAdministrator: FileAdministration {
   public func files(
     withPrefix prefix: String, after path: ByteBuffer?, maximum: Int
   ) async throws(FileOperationError) -> [FileSummary] {
-    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+    try await service.scan { queries throws(DatabaseError) in
       try await queries.files(withPrefix: prefix, after: path, maximum: maximum)
     }
   }

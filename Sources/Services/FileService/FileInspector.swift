@@ -26,7 +26,7 @@ public struct FileInspector: Sendable {
   public func read<Output: Sendable>(
     _ query: @escaping @Sendable (NamespaceQueries) async throws(DatabaseError) -> Output
   ) async throws(FileOperationError) -> Output {
-    try await service.read(isBrief: false, query)
+    try await service.scan(query)
   }
 
   /// The attributes including the writes that are not committed yet.

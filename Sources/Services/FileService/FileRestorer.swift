@@ -132,7 +132,7 @@ struct FileRestorer: Sendable {
   private func plan(for request: RestoreRequest) async throws(FileOperationError) -> RestorePlan {
     let path = try PathResolver.names(of: request.path)
     let destination = try await existing(at: request.destination)
-    return try await service.read(isBrief: false) { queries throws(DatabaseError) in
+    return try await service.scan { queries throws(DatabaseError) in
       RestorePlan(
         try await DeletionHistory(of: path, asOf: request.asOf, destination: destination, reading: queries))
     }

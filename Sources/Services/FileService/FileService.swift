@@ -107,6 +107,7 @@ public final class FileService: Sendable {
   let buffered = Atomic(0)
   let isReadingAhead = Atomic(false)
   let encoding: AsyncSemaphore
+  private let scanning = AsyncSemaphore(permits: 1)
   /// Stripes that are read from their chunks. Its holders wait for nothing but the disks.
   let loading = StripeMemory()
   /// Stripes that changes may add to the buffers. It is taken before the mutex of a file.
@@ -161,15 +162,12 @@ public final class FileService: Sendable {
     try await beginServing()
   }
 
-  /// One day. Without a limit, a clock that was once years ahead would keep the times of all new files there.
-  private static let clockLagNanosecondsMaximum: Int64 = 86_400_000_000_000
-
   /// Keeps the times and versions in chunks rising across a restart, since a salvage finds the newest content by them.
   private func continueClock() async throws(FileOperationError) {
     let last = try await read(isBrief: false) { queries throws(DatabaseError) in
       try await queries.lastChange()
     }
-    guard last.nanoseconds - time.wall.nanoseconds <= Self.clockLagNanosecondsMaximum else {
+    guard last.nanoseconds - time.wall.nanoseconds <= FileClock.lagNanosecondsMaximum else {
       return logger.warning(
         "files were changed in the future",
         ["changed": .describing(last), "hint": "check the system's clock"])
@@ -311,6 +309,15 @@ public final class FileService: Sendable {
       logger.error("file system query failed", ["cause": .describing(error)])
       throw FileOperationError(.inputOutput, "\(error)")
     }
+  }
+
+  /// Runs a query whose time may grow with the number of files. Such queries take turns, so that a reader is left for lookups.
+  func scan<Output: Sendable>(
+    _ query: @escaping @Sendable (NamespaceQueries) async throws(DatabaseError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    do { try await scanning.acquire() } catch { throw FileOperationError(.interrupted) }
+    defer { scanning.release() }
+    return try await read(isBrief: false, query)
   }
 
   func inode(_ number: InodeNumber) async throws(FileOperationError) -> StoredInode {

@@ -13,7 +13,7 @@ import Runtime
 
 /// Knows how many disk failures the stripes would survive, and logs when that changes.
 ///
-/// It does not wait for a scrub. The tables name the disks of every stripe, so one query groups the stripes by their disks, and
+/// It does not wait for a scrub. The tables count the stripes by their disks, and
 /// the states of the disks and the list of damage decide the rest. Only a disk that has lost its chunks without failing is not visible
 /// there; a sample of the chunk files finds it.
 public struct RedundancyMonitor: Sendable {
@@ -79,9 +79,9 @@ public struct RedundancyMonitor: Sendable {
     var damaged = Damaged()
   }
 
-  /// While the disks stay as they are, this many stripes add one second to the interval between queries. That keeps their cost
+  /// While the disks stay as they are, this many groups add one second to the interval between queries. That keeps their cost
   /// at about a hundredth of a core.
-  private static let stripesPerSecond = 10_000
+  private static let groupsPerSecond = 2000
   /// The same for the stripes in the list of damage, each of which takes a query of its own.
   private static let damagedStripesPerSecond = 200
   private static let sample = (places: 8, stripesEach: 32)
@@ -202,7 +202,7 @@ public struct RedundancyMonitor: Sendable {
     try await findEmptiedDisks()
     let (before, conditions) = (state.withLock { $0 }, conditions)
     let (position, now) = (service.namespace.positions.first?.next, service.time.monotonic)
-    let interval = Duration.seconds(max(1, before.stripes / Self.stripesPerSecond))
+    let interval = Duration.seconds(max(1, before.groups.count / Self.groupsPerSecond))
     let reads =
       before.read.map { read in
         read.position != position

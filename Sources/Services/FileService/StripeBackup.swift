@@ -28,7 +28,7 @@ package struct StripeBackup: Sendable {
 
   /// Returns the stripes of all files and snapshots as of a durable position of their topic, each once.
   package func list() async throws -> (stripes: [StoredStripe], partition: PartitionID, end: Int64) {
-    let listing = try await service.read(isBrief: false) { queries throws(DatabaseError) in
+    let listing = try await service.scan { queries throws(DatabaseError) in
       var (stripes, last, listed) = ([StoredStripe](), StripeID.start, Set<ContentCache.Key>())
       while case let page = try await queries.stripes(after: last, maximum: Self.stripesPerPage),
         let end = page.last

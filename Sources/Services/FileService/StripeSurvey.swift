@@ -90,7 +90,7 @@ public struct StripeSurvey: Sendable {
     var (found, last, examined) = ([ListedStripe](), start, 0)
     while examined < Self.examinedMaximum {
       let after = last
-      let page = try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      let page = try await service.scan { queries throws(DatabaseError) in
         try await queries.stripes(after: after, placedOn: placements, maximum: maximum + 1)
       }
       for listed in page {

@@ -6,6 +6,9 @@ import Synchronization
 /// Each time is later than the one before, also if the system's clock is set back. Programs such as `make` compare the times
 /// of files, and caches recognize changed content by them.
 public final class FileClock: Sendable {
+  /// One day. Without a limit, a clock that was once years ahead would keep the times of all new files there.
+  public static let lagNanosecondsMaximum: Int64 = 86_400_000_000_000
+
   private let time: any TimeSource
   private let last = Atomic<Int64>(0)
 

@@ -18,6 +18,7 @@ extension NamespaceProjector {
   /// Its kept rows stay until they are pruned, which takes many short events.
   func deleteSnapshot(_ number: UInt64) throws(DatabaseError) {
     try tables.write("DELETE FROM snapshots WHERE number = ?1", Int64(clamping: number))
+    try removeUnusedGroups()
     try tables.write("UPDATE file_system SET snapshots_changed_ns = ?1 WHERE single = 1", nanoseconds)
   }
 
@@ -99,6 +100,8 @@ extension NamespaceProjector {
           WHERE number <= (SELECT until FROM kept_inodes WHERE inode = ?1 ORDER BY since DESC LIMIT 1))
         AND i.inode = ?1 AND s.inode = ?1 AND s.stripe >= ?2 AND s.stripe < ?3 AND s.since < n.number
       """, inode, first, end)
+    try count(keptStripes: indexes, of: inode)
+    try count(-1, stripes: indexes, of: inode)
     try tables.write(
       "DELETE FROM stripes WHERE inode = ?1 AND stripe >= ?2 AND stripe < ?3", inode, first, end)
   }

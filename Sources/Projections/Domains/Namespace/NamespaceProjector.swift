@@ -10,6 +10,7 @@ extension NamespaceDomain {
     _ event: NamespaceEvent, at position: EventPosition, to tables: TableWriter
   ) throws(DatabaseError) {
     let projector = NamespaceProjector(tables: tables, nanoseconds: event.time ?? position.time * 1_000_000)
+    if !event.changedInodes.isEmpty { try projector.recordTime() }
     switch event {
     case .created(let event): try projector.create(event)
     case .attributesSet(let event): try projector.setAttributes(event)
@@ -52,6 +53,7 @@ extension NamespaceDomain {
       try tables.write(
         "UPDATE file_system SET scrub_inode = ?1, scrub_stripe = ?2, scrub_began_ms = ?3 WHERE single = 1",
         InodeNumber(event.inode), Int64(clamping: event.stripe), event.beganMs)
+      try projector.removeUnusedGroups()
     case .snapshotCreated(let event): try projector.createSnapshot(event, at: position.offset)
     case .snapshotDeleted(let event): try projector.deleteSnapshot(event.number)
     case .snapshotsPruned(let event): for inode in event.inodes { try projector.prune(InodeNumber(inode)) }
@@ -110,7 +112,9 @@ struct NamespaceProjector {
       VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, 0, ?9, ?9, ?9, ?9, 1, ?10, ?11, ?12, 0, (SELECT last_snapshot FROM file_system))
       """, InodeNumber(event.inode), event.fileID, Int(event.kind.rawValue), event.mode, isDirectory ? 2 : 1,
       event.user, event.group, event.target.count, nanoseconds, event.device, event.target, event.folder)
-    try tables.write("UPDATE file_system SET inodes = inodes + 1 WHERE single = 1")
+    try tables.write(
+      "UPDATE file_system SET inodes = inodes + 1, files = files + ?1 WHERE single = 1",
+      event.kind == .file ? 1 : 0)
     try addEntry(event.name, in: event.directory, event.inode, cookie: event.inode)
     if isDirectory { try countSubdirectories(1, of: event.directory) }
     try touch(event.directory)
@@ -160,6 +164,7 @@ struct NamespaceProjector {
   func write(_ event: Varve_Files_V1_ContentWritten) throws(DatabaseError) {
     let inode = InodeNumber(event.inode)
     try keep(inode)
+    try count(-1, inode)
     try tables.write(
       """
       UPDATE inodes SET size = ?2, stored_bytes = ?3, stripe_bytes = ?4, modified_ns = ?5,
@@ -170,6 +175,7 @@ struct NamespaceProjector {
       Int64(clamping: event.stripeBytes),
       event.modifiedNs, event.isMerge ? nil : nanoseconds, event.hasMode ? event.mode : nil,
       event.isMerge ? 0 : 1)
+    try count(1, inode)
     for indexes in event.removedRanges + event.replaced.map({ StripeIndex.range(of: $0.index) }) {
       try removeStripes(indexes, of: inode)
     }
@@ -178,6 +184,7 @@ struct NamespaceProjector {
 
   /// The row exists if the log has lost the event that removed it.
   private func put(_ stripe: FileStripe, of inode: InodeNumber) throws(DatabaseError) {
+    try count(-1, stripes: StripeIndex.range(of: stripe.index), of: inode)
     try tables.write(
       """
       INSERT INTO stripes (
@@ -194,6 +201,7 @@ struct NamespaceProjector {
       stripe.dataChunks, stripe.parityChunks, stripe.checksum, stripe.diskList, stripe.format,
       stripe.policyDataChunks,
       stripe.origin?.fileID, stripe.origin?.folder)
+    try count(1, stripes: StripeIndex.range(of: stripe.index), of: inode)
   }
 
   /// The content is the same, so no row is kept.
@@ -209,6 +217,7 @@ struct NamespaceProjector {
           stripe.chunkBytes, stripe.dataChunks, stripe.parityChunks, stripe.diskList, stripe.format,
           stripe.policyDataChunks)
       }
+      try count(-1, sharersOf: stripe.index, origin: event.origin)
       try update(
         """
         UPDATE stripes SET version = ?4, chunk_bytes = ?5, data_chunks = ?6, parity_chunks = ?7, disks = ?8, format = ?9,
@@ -221,6 +230,7 @@ struct NamespaceProjector {
           format = ?9, policy_data_chunks = ?10
         WHERE origin = ?1 AND stripe = ?2 AND version = ?3
         """)
+      try count(1, sharersOf: stripe.index, origin: event.origin)
     }
   }
 
@@ -292,7 +302,9 @@ struct NamespaceProjector {
   func removeLink(
     of inode: UInt64, isDirectory: Bool, isLast: Bool, name: ByteBuffer, in directory: UInt64
   ) throws(DatabaseError) {
-    try countLinks(isDirectory ? -2 : -1, of: inode)
+    try recounting(InodeNumber(inode), if: isLast && !isDirectory) { () throws(DatabaseError) in
+      try countLinks(isDirectory ? -2 : -1, of: inode)
+    }
     if isDirectory { try countSubdirectories(-1, of: directory) }
     try tables.write(
       """
@@ -344,7 +356,9 @@ struct NamespaceProjector {
   func restore(_ event: Varve_Files_V1_Restored) throws(DatabaseError) {
     let (inode, isDirectory) = (InodeNumber(event.inode), !event.directoryID.isEmpty)
     try addEntry(event.name, in: event.directory, event.inode, cookie: event.cookie)
-    try countLinks(isDirectory ? 2 : 1, of: event.inode)
+    try recounting(inode, if: !isDirectory) { () throws(DatabaseError) in
+      try countLinks(isDirectory ? 2 : 1, of: event.inode)
+    }
     if isDirectory {
       try countSubdirectories(1, of: event.directory)
       try tables.write("UPDATE inodes SET file_id = ?2 WHERE inode = ?1", inode, event.directoryID)
@@ -394,6 +408,7 @@ struct NamespaceProjector {
       try tables.write("DELETE FROM expired_names WHERE directory = ?1", inode)
       try forgetLastName(of: inode)
       try tables.write("DELETE FROM deleted_files WHERE inode = ?1", inode)
+      try count(-1, inode)
       try tables.write("DELETE FROM inodes WHERE inode = ?1", inode)
     }
     try tables.write("UPDATE file_system SET inodes = inodes - ?1 WHERE single = 1", inodes.count)

@@ -196,7 +196,7 @@ extension NamespaceQueries {
     try await tables.first(
       """
       SELECT s.inode, s.stripe FROM stripes s CROSS JOIN inodes i
-      WHERE s.stripe >= 4503599627370496 AND (s.inode, s.stripe) >= (?1, ?2)
+      WHERE s.stripe / 4503599627370496 > 0 AND (s.inode, s.stripe) >= (?1, ?2)
         AND i.inode = s.inode AND i.links > 0 AND i.changed_ns <= ?3
       ORDER BY s.inode, s.stripe LIMIT 1
       """, last?.inode ?? InodeNumber(0),

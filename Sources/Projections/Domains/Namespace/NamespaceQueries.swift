@@ -128,11 +128,10 @@ public struct NamespaceQueries {
     }
   }
 
-  /// Returns the files that have their `FileName.upload`. It reads all names.
+  /// Returns the files that have their `FileName.upload`. The condition is that of the index `entries_of_uploads`.
   public func uploads() async throws(DatabaseError) -> [FileAttributes] {
     let entries = try await tables.rows(
-      "SELECT name, inode FROM entries WHERE name > ?1 AND name < ?2", ByteBuffer(".upload-"),
-      ByteBuffer(".upload.")
+      "SELECT name, inode FROM entries WHERE name BETWEEN x'2e75706c6f61642d' AND x'2e75706c6f61642e'"
     ) { row throws(DatabaseError) in (try row.take(ByteBuffer.self), try row.take(InodeNumber.self)) }
     var files: [FileAttributes] = []
     for (name, number) in entries {
@@ -228,21 +227,16 @@ public struct NamespaceQueries {
 
   /// Returns totals of all files that have a name.
   public func totals() async throws(DatabaseError) -> NamespaceTotals {
-    // The sizes of sparse files can add up to more than 63 bits, which is an error in SQL, so their halves are summed apart.
     let files = try await tables.first(
-      """
-      SELECT COUNT(*), CAST(coalesce(SUM(size / 4294967296), 0) AS INTEGER),
-        CAST(coalesce(SUM(size % 4294967296), 0) AS INTEGER), CAST(coalesce(SUM(stored_bytes), 0) AS INTEGER)
-      FROM inodes WHERE kind = 1 AND links > 0
-      """
+      "SELECT files, size_high, size_low, named_bytes FROM file_system WHERE single = 1"
     ) { row throws(DatabaseError) in
       let (count, high, low) = (try row.take(Int.self), try row.take(Int.self), try row.take(Int.self))
       return (count, Int(clamping: (Int128(high) << 32) + Int128(low)), try row.take(Int.self))
     }
     let stripes = try await tables.first(
       """
-      SELECT COUNT(*), CAST(coalesce(SUM(s.data_chunks + s.parity_chunks), 0) AS INTEGER)
-      FROM stripes s JOIN inodes i ON i.inode = s.inode WHERE i.links > 0
+      SELECT CAST(coalesce(SUM(stripes), 0) AS INTEGER), CAST(coalesce(SUM(stripes * (data_chunks + parity_chunks)), 0) AS INTEGER)
+      FROM stripe_groups WHERE until = 0
       """
     ) { row throws(DatabaseError) in (try row.take(Int.self), try row.take(Int.self)) }
     return NamespaceTotals(
@@ -277,13 +271,13 @@ public struct NamespaceQueries {
   /// The bytes of content that deleted files have.
   public func deletedBytes() async throws(DatabaseError) -> UInt64 {
     try await tables.first(
-      "SELECT CAST(coalesce(SUM(i.stored_bytes), 0) AS INTEGER) FROM deleted_files d JOIN inodes i ON i.inode = d.inode"
+      "SELECT deleted_bytes FROM file_system WHERE single = 1"
     ) { row throws(DatabaseError) in UInt64(clamping: try row.take(Int.self)) } ?? 0
   }
 
   /// The time of the last change of any inode.
   public func lastChange() async throws(DatabaseError) -> Timestamp {
-    let nanoseconds = try await tables.first("SELECT coalesce(MAX(changed_ns), 0) FROM inodes") {
+    let nanoseconds = try await tables.first("SELECT changed_ns FROM file_system WHERE single = 1") {
       row throws(DatabaseError) in try row.take(Int.self)
     }
     return Timestamp(nanoseconds: Int64(nanoseconds ?? 0))
@@ -419,7 +413,4 @@ public struct NamespaceTotals: Hashable, Sendable {
   public var storedBytes = 0
   public var stripes = 0
   public var chunks = 0
-}
-
-extension NamespaceTotals {
 }

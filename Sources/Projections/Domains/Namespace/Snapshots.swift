@@ -120,7 +120,7 @@ extension NamespaceQueries {
     // The stripes of a deleted file are only moved to the kept ones when it expires.
     let groups = try await tables.rows(
       """
-      SELECT since, until, CAST(SUM(content_bytes) AS INTEGER) FROM kept_stripes GROUP BY since, until
+      SELECT since, until, CAST(SUM(bytes) AS INTEGER) FROM stripe_groups WHERE until > 0 GROUP BY since, until
       UNION ALL
       SELECT s.since, k.until, CAST(SUM(s.content_bytes) AS INTEGER)
       FROM (

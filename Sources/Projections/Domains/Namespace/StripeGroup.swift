@@ -13,16 +13,15 @@ public struct StripeGroup: Hashable, Sendable {
 }
 
 extension NamespaceQueries {
-  /// Returns the groups of all stripes, those of deleted files and of snapshots included. It reads every stripe once.
+  /// An estimate or a sample passes at most so many rows at a time.
+  private static let countedRowsMaximum = 128
+
+  /// Returns the groups of all stripes, those of deleted files and of snapshots included.
   public func stripeGroups() async throws(DatabaseError) -> [StripeGroup] {
     try await tables.rows(
       """
-      SELECT data_chunks, parity_chunks, policy_data_chunks, disks, COUNT(*), CAST(SUM(content_bytes) AS INTEGER)
-      FROM (
-        SELECT data_chunks, parity_chunks, policy_data_chunks, disks, content_bytes FROM stripes
-        UNION ALL
-        SELECT data_chunks, parity_chunks, policy_data_chunks, disks, content_bytes FROM kept_stripes
-        WHERE EXISTS (SELECT 1 FROM snapshots WHERE number > since AND number <= until)) s
+      SELECT data_chunks, parity_chunks, policy_data_chunks, disks, CAST(SUM(stripes) AS INTEGER), CAST(SUM(bytes) AS INTEGER)
+      FROM stripe_groups WHERE stripes > 0
       GROUP BY disks, data_chunks, parity_chunks, policy_data_chunks
       """
     ) { row throws(DatabaseError) in
@@ -35,12 +34,26 @@ extension NamespaceQueries {
 
   /// Returns about the number of stripes that a walk has ahead.
   public func stripeCount(after last: StripeID) async throws(DatabaseError) -> Int {
-    try await tables.first(
+    let counts = try await tables.first(
       """
-      SELECT (SELECT COUNT(*) FROM stripes WHERE (inode, stripe) > (?1, ?2))
-        + (SELECT COUNT(*) FROM kept_stripes WHERE inode >= ?3)
-      """, last.inode, Int64(clamping: last.index), last.inode.isInSnapshot ? last.inode.live : InodeNumber(0)
-    ) { row throws(DatabaseError) in try row.take(Int.self) } ?? 0
+      SELECT (SELECT CAST(coalesce(SUM(stripes), 0) AS INTEGER) FROM stripe_groups WHERE until <= 0),
+        (SELECT CAST(coalesce(SUM(stripes), 0) AS INTEGER) FROM stripe_groups WHERE until > 0),
+        (SELECT COUNT(*) FROM (SELECT 1 FROM stripes WHERE (inode, stripe) > (?1, ?2) LIMIT ?3) s)
+      """, last.inode, Int64(clamping: last.index), Self.countedRowsMaximum
+    ) { row throws(DatabaseError) in (try row.take(Int.self), try row.take(Int.self), try row.take(Int.self))
+    }
+    let (live, kept, next) = counts ?? (0, 0, 0)
+    let inodes = try await inodesWithStripes()
+    let behind = min(
+      1, max(0, Double(Int(last.inode.live.rawValue) - inodes.lowerBound) / Double(inodes.count)))
+    if last.inode.isInSnapshot { return kept - Int(Double(kept) * behind) }
+    return kept + (next < Self.countedRowsMaximum ? next : max(next, live - Int(Double(live) * behind)))
+  }
+
+  private func inodesWithStripes() async throws(DatabaseError) -> ClosedRange<Int> {
+    try await tables.first(
+      "SELECT coalesce((SELECT MIN(inode) FROM stripes), 0), coalesce((SELECT MAX(inode) FROM stripes), 0)"
+    ) { row throws(DatabaseError) in try row.take(Int.self)...row.take(Int.self) } ?? 0...0
   }
 
   /// Counts the names at and below an inode, up to `maximum`, and the content in the stripes of their files.
@@ -60,17 +73,27 @@ extension NamespaceQueries {
 
   /// Returns runs of stripes that begin at evenly spaced inodes, so that old and new files are among them.
   public func sampleOfStripes(places: Int, stripesEach: Int) async throws(DatabaseError) -> [ListedStripe] {
-    // Inodes are counted, since their numbers have wide gaps after a crash.
-    let step = try await inodeCount() / places
-    var (sample, place) = ([ListedStripe](), InodeNumber.root)
-    for _ in 0..<places {
-      var start = StripeID(inode: place, index: 0)
+    // Inodes are counted from both ends, since their numbers have wide gaps after a crash.
+    let step = min(try await inodeCount() / places, Self.countedRowsMaximum)
+    var starts: [InodeNumber] = []
+    for place in 0..<places / 2 {
+      starts += try await tables.rows(
+        """
+        SELECT inode FROM (SELECT inode FROM inodes ORDER BY inode LIMIT 1 OFFSET ?1) a
+        UNION ALL SELECT inode FROM (SELECT inode FROM inodes ORDER BY inode DESC LIMIT 1 OFFSET ?2) z
+        """, place * step, (place + 1) * step
+      ) { row throws(DatabaseError) in try row.take(InodeNumber.self) }
+    }
+    if step == Self.countedRowsMaximum {
+      let inodes = try await inodesWithStripes()
+      starts += (1..<places).map { InodeNumber(UInt64(inodes.lowerBound + inodes.count / places * $0)) }
+    }
+    var sample: [ListedStripe] = []
+    // With fewer inodes than places, each run continues the one before.
+    for place in starts.sorted() {
+      var start = StripeID(inode: step == 0 ? .root : place, index: 0)
       if let last = sample.last?.id, last.inode >= start.inode { start = last }
       sample += try await stripes(after: start, maximum: stripesEach)
-      let next = try await tables.first(
-        "SELECT inode FROM inodes WHERE inode >= ?1 ORDER BY inode LIMIT 1 OFFSET ?2", place, step
-      ) { row throws(DatabaseError) in try row.take(InodeNumber.self) }
-      place = next ?? place
     }
     return sample
   }
