@@ -232,7 +232,8 @@ extension ChunkStore {
           chunks: available, chunkBytes: fileBytes, on: disks, occupied: occupied, stripe: kept,
           attempt: attempt)
       }
-      for disk in placement { state.monitor.used(fileBytes, on: disk) }
+      let isPacked = fileBytes <= Pack.chunkBytesMaximum && FolderHash.isPrefix(stripe.folder)
+      for disk in placement { state.monitor.used(fileBytes, on: disk, isPacked: isPacked) }
       return placement
     }
   }

@@ -121,10 +121,10 @@ public struct DiskInfo: Hashable, Sendable {
     number == other.number || device != nil && device == other.device && node == other.node
   }
 
-  /// Counts a new file.
-  mutating func use(_ bytes: Int) {
+  /// Counts a new file, or a chunk in a pack.
+  mutating func use(_ bytes: Int, isPacked: Bool = false) {
     availableBytes -= min(availableBytes, UInt64(bytes))
-    availableInodes = availableInodes.map { $0 - min($0, 1) }
+    if !isPacked { availableInodes = availableInodes.map { $0 - min($0, 1) } }
   }
 }
 
@@ -263,9 +263,11 @@ public struct DiskMonitor: Sendable {
   }
 
   /// Counts a new file, so that a disk does not overfill between two checks.
-  public mutating func used(_ bytes: Int, on number: DiskNumber) {
+  public mutating func used(_ bytes: Int, on number: DiskNumber, isPacked: Bool = false) {
     guard let disk = self[number] else { return }
-    for index in disks.indices where disks[index].sharesFileSystem(with: disk) { disks[index].use(bytes) }
+    for index in disks.indices where disks[index].sharesFileSystem(with: disk) {
+      disks[index].use(bytes, isPacked: isPacked)
+    }
   }
 
   /// Records the result of a validation.

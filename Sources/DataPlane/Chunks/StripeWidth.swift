@@ -2,7 +2,7 @@
 public struct StorageCapacity: Hashable, Sendable {
   public var totalBytes: UInt64
   public var freeBytes: UInt64
-  /// The number of small files for which the disks have inodes.
+  /// The number of files of 4 KiB that fit. Such files share packs, and need no inodes of the disks.
   public var freeFiles: UInt64
 }
 
@@ -39,6 +39,9 @@ extension PlacementPolicy {
 
   // MARK: Capacity
 
+  /// 4 KiB with a usual header, and with its entries in a pack's index and in a locator.
+  private static let smallChunkBytes: UInt64 = 4096 + 512
+
   /// Returns how much can be stored with all parity, in stripes that get narrower as the smaller disks fill up.
   public func capacity(for coding: StripeCoding, on disks: [DiskInfo]) -> StorageCapacity {
     /// Divides the space of each file system and failure domain among the chunks of a stripe that it may get.
@@ -61,12 +64,10 @@ extension PlacementPolicy {
     let writable = disks.filter(\.takesWrites)
     let sizes = shares(of: disks.filter { $0.state != .offline }) { $0.usableBytes(of: $0.totalBytes) }
     let free = shares(of: writable) { $0.usableInodes == 0 ? 0 : $0.usableBytes(of: $0.availableBytes) }
-    // Without a limit of inodes, each chunk needs a block.
-    let inodes = shares(of: writable) { $0.usableInodes ?? $0.usableBytes(of: $0.availableBytes) / 4096 }
     let freeBytes = content(free, dataChunks: coding.dataChunks)
     return StorageCapacity(
       totalBytes: max(freeBytes, content(sizes, dataChunks: coding.dataChunks)), freeBytes: freeBytes,
-      freeFiles: content(inodes, dataChunks: 1))
+      freeFiles: content(free, dataChunks: 1) / Self.smallChunkBytes)
   }
 
   /// Returns true if content would fit on the disks after the removal of some stripes.

@@ -85,7 +85,10 @@ struct RedundancyTests {
   {
     let disks = [116, 116, 116, 116, 116, 116].map { Disk.online(freeMiB: 300, inodes: $0) }
     let capacity = PlacementPolicy().capacity(for: .fourPlusTwo, on: try Self.disks(disks, minFreeMiB: 100))
-    #expect([capacity.totalBytes >> 20, capacity.freeBytes >> 20, capacity.freeFiles] == [3600, 800, 200])
+    #expect(
+      [capacity.totalBytes >> 20, capacity.freeBytes >> 20, capacity.freeFiles] == [
+        3600, 800, (400 << 20) / 4608,
+      ])
   }
 
   // MARK: Redundancy

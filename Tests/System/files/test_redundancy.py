@@ -197,14 +197,15 @@ def test_directories_of_one_file_system_are_counted_once(folder):
         assert status.f_blocks * status.f_frsize == pytest.approx(20 * MIB, rel=0.01)
 
 
-def test_df_shows_inodes_and_a_disk_without_them_is_full(folder):
+def test_small_files_need_no_inodes_but_a_disk_without_inodes_is_full(folder):
     with start(folder, ["size=32m,nr_inodes=1060"] * 3) as node:
-        offered = os.statvfs(folder / "mnt").f_favail
+        assert 9000 < os.statvfs(folder / "mnt").f_favail < 3 * 32 * MIB / (2 * 4096)
+        for number in range(100):
+            write(folder / f"mnt/small{number}", randbytes(4096))
         files = fill(node, STRIPE)
-        # The copies of the log take some inodes too.
-        assert 0 < offered < 90 and offered / 2 < len(files) <= offered
+        assert 0 < len(files) < 90
         wait("df", lambda: os.statvfs(folder / "mnt").f_favail <= 1 and stats(node)["free_bytes"] == 0)
-        assert spare_disks(node) == {1: len(files)}
+        assert spare_disks(node) == {1: 100 + len(files)}
 
 
 def test_chunks_leave_inodes_for_the_copies_of_the_log(folder):
