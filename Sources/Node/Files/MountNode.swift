@@ -54,6 +54,7 @@ private struct RemoteMountFeature: Feature {
   func start(_ scope: FeatureScope) async throws {
     var client = RemoteFileSystem.Configuration(
       nodes: configuration.nodes, user: configuration.user, key: configuration.key)
+    client.combinesCalls = configuration.options.usesCache
     if configuration.isHard { client.outageTimeout = nil }
     let remote = try RemoteFileSystem(client, on: scope.loops, logger: scope.logger)
     scope.onStop { _ in await remote.close() }

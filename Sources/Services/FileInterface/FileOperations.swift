@@ -61,6 +61,8 @@ public protocol FileOperations: FileReading {
   func createAndOpen(
     _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
   ) async throws(FileOperationError) -> OpenedFile
+  /// Returns the beginning of a file without recording an access; nil if the content is only to be had from `read`.
+  func prefetch(_ handle: FileHandle, count: Int) async -> ByteBuffer?
   /// Writes all bytes. A file opened for appending gets them at its end.
   func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64) async throws(FileOperationError)
   /// Allocates, zeroes or removes a range, as fallocate(2) does with the same mode. Space is checked, but not reserved.
@@ -109,6 +111,8 @@ public enum FileSharing {
 }
 
 extension FileOperations {
+  public func prefetch(_ handle: FileHandle, count: Int) async -> ByteBuffer? { nil }
+
   /// Throws ENOSPC if an upload cannot fit into its empty file. Its writes would fail too, but only after all deleted files have
   /// given way to them.
   public func checkSpace(forUploadOf bytes: UInt64, to handle: FileHandle) async throws(FileOperationError) {
@@ -199,6 +203,8 @@ public struct OpenMode: OptionSet, Hashable, Sendable {
   public static let reopen = OpenMode(rawValue: 32)
   /// Reads leave the time of the last access as it is (O_NOATIME).
   public static let keepsAccessTime = OpenMode(rawValue: 64)
+  /// The caller has not cached the file, and accepts that its first reads show the file as it was when it was opened.
+  public static let prefetch = OpenMode(rawValue: 128)
 
   /// O_NOATIME, which Glibc declares only for programs that define _GNU_SOURCE.
   public static let keepsAccessTimeFlag: Int32 = 0o1_000_000

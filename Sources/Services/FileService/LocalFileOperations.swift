@@ -386,6 +386,12 @@ public final class LocalFileOperations: FileOperations {
     try await service.read(try await beginReading(handle), at: offset, count: count)
   }
 
+  public func prefetch(_ handle: FileHandle, count: Int) async -> ByteBuffer? {
+    // An error is left to the read, since a damaged file can still be opened.
+    guard let found = try? self.handle(handle), found.mode.contains(.read) else { return nil }
+    return try? await service.read(found.file, at: 0, count: count)
+  }
+
   func beginReading(_ handle: FileHandle) async throws(FileOperationError) -> OpenFile {
     let found = try self.handle(handle)
     if !found.mode.contains(.read) { throw FileOperationError(.badDescriptor) }

@@ -1,5 +1,6 @@
 import Core
 import FilesHTTP
+import FilesProtocol
 import HTTP
 import XML
 
@@ -11,7 +12,7 @@ let webDAVXMLFuzz = FuzzTarget(name: "webdav-xml") { bytes in
   law((try? XMLNode(parsing: document)) == node, "written and read, it is another document")
 }
 
-/// The paths and header fields of the file system's HTTP port.
+/// The paths and header fields of the file system's HTTP and gRPC ports.
 let filesHTTPFieldsFuzz = FuzzTarget(name: "files-http-fields") { bytes in
   let text = String(decoding: bytes, as: UTF8.self)
   if let path = try? ResourcePath(reference: text, authority: "node") {
@@ -27,6 +28,8 @@ let filesHTTPFieldsFuzz = FuzzTarget(name: "files-http-fields") { bytes in
     law(counts.min() ?? 0 > 0, "If without a condition")
     law(counts.reduce(0, +) <= IfHeader.conditionsMaximum, "If with too many conditions")
   }
+  let handles = Set(HandleNotice.handles(in: text))
+  law(Set(HandleNotice.handles(in: HandleNotice.text(of: handles))) == handles, "a notice loses handles")
   if let credentials = BasicCredentials(parsing: text) {
     law(!credentials.name.utf8.contains(UInt8(ascii: ":")), "the name has a part of the password")
   }

@@ -134,6 +134,8 @@ def test_access_times_follow_the_options(site):
             descriptor = os.open(f"{directory}/{path}", os.O_RDONLY | flags)
             assert access(descriptor, 1)
             os.close(descriptor)
+            # The news of a read may travel with the mount's next call.
+            os.statvfs(directory)
             yield api.GetAttr(ref={"path": f"/{path}"}).attr.atime.sec != 1
 
     with Client(site.node, "admin") as api:

@@ -55,6 +55,7 @@ final class NodeSession: Sendable {
   private let options: GRPCCallOptions
   private let address: Atomic<Int>
   private let requests = Atomic<UInt64>(0)
+  private let notices = LockedValue<[HandleNotice: Set<UUID>]>([:])
   private let abandoned = Atomic(false)
   private let latestChange = Atomic<Int64>(0)
 
@@ -134,6 +135,17 @@ final class NodeSession: Sendable {
 
   // MARK: Calls
 
+  /// Leaves a notice to the next calls, at the latest to the renewal of the session. Returns false if too many wait.
+  func post(_ notice: HandleNotice, of handle: ByteBuffer) -> Bool {
+    notices.withLock { notices in
+      guard let id = UUID(bytes: handle.readable),
+        notices[notice, default: []].count < HandleNotice.handlesMaximum
+      else { return false }
+      notices[notice, default: []].insert(id)
+      return true
+    }
+  }
+
   /// Calls a method with one request and one response.
   ///
   /// - Parameter timeout: nil for none.
@@ -141,7 +153,13 @@ final class NodeSession: Sendable {
     _ method: GRPCMethod<Request, Response>, _ request: Request, lane: NodeChannels.Lane = .main,
     timeout: Duration? = nil
   ) async throws(CallError) -> Response {
-    let stream = try await start(method, lane: lane, timeout: timeout)
+    let sent = notices.withLock { $0 }
+    let stream = try await start(method, lane: lane, timeout: timeout, notices: sent)
+    defer {
+      if stream.responses.trailingMetadata.text(HandleNotice.trailer) != nil {
+        notices.withLock { for (notice, handles) in sent { $0[notice]?.subtract(handles) } }
+      }
+    }
     let response = try await stream.call { () throws(GRPCStatus) in
       try await stream.requests.send(request)
       try await stream.requests.finish()
@@ -154,10 +172,16 @@ final class NodeSession: Sendable {
   }
 
   func start<Request, Response>(
-    _ method: GRPCMethod<Request, Response>, lane: NodeChannels.Lane = .main, timeout: Duration? = nil
+    _ method: GRPCMethod<Request, Response>, lane: NodeChannels.Lane = .main, timeout: Duration? = nil,
+    notices: [HandleNotice: Set<UUID>] = [:]
   ) async throws(CallError) -> NodeCall<Request, Response> {
     var options = options
     options.timeout = timeout
+    for (notice, handles) in notices where !handles.isEmpty {
+      do { try options.metadata.append(notice.rawValue, HandleNotice.text(of: handles)) } catch {
+        preconditionFailure("UUIDs are valid metadata")
+      }
+    }
     return try await channels.start(method, options, node: node, lane: lane)
   }
 }

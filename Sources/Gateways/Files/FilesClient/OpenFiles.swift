@@ -25,6 +25,7 @@ final class OpenFiles: Sendable {
 
   let kept: KeptBytes
   let locks = HeldLocks()
+  let prefetched = PrefetchedFiles()
   let logger: Logger
   private let state = LockedValue(State())
 
@@ -68,6 +69,19 @@ final class OpenFiles: Sendable {
   /// The handles of an inode whose last writes may have to be repeated.
   func writers(of inode: InodeNumber) -> [RemoteFile] {
     kept.count == 0 ? [] : files(of: inode).filter(\.hasWrites)
+  }
+
+  /// Drops what the client knows of a file that may have changed, or with nil of all files.
+  func outdate(_ inode: InodeNumber?) {
+    prefetched.forget(inode)
+  }
+
+  /// Returns the function through which the attributes in the response to a query have to pass.
+  func beginQuery() -> @Sendable (FileAttributes) -> FileAttributes {
+    return { attributes in
+      self.prefetched.compare(with: attributes)
+      return attributes
+    }
   }
 
   /// Notes the size of a file for its handles.

@@ -81,6 +81,11 @@ final class RemoteFile: Sendable {
     }
   }
 
+  /// Returns false if the node has to be told by a call.
+  func post(_ notice: HandleNotice) -> Bool {
+    state.withLock { $0.failure == nil && !$0.session.isAbandoned && $0.session.post(notice, of: $0.handle) }
+  }
+
   func attach(_ opened: OpenFiles.Opened, in session: NodeSession) throws(CallError) {
     try state.withLock { (state) throws(CallError) in
       if session.isAbandoned { throw .sessionEnded }

@@ -28,6 +28,7 @@ extension RemoteFileSystem {
 
   public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
     let file = try files.file(handle)
+    defer { files.outdate(file.inode) }
     let isDowngrade = !lock.isExclusive && files.locks.downgrade(to: lock, through: file)
     do {
       try await acquire(lock, of: file, waits: waits)

@@ -42,8 +42,9 @@ extension RemoteFileSystem {
   public func lookUp(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await perform { attempt throws(CallError) in
-      try await self.lookUp(name, in: directory, as: caller, attempt)
+    let current = files.beginQuery()
+    return try await perform { attempt throws(CallError) in
+      current(try await self.lookUp(name, in: directory, as: caller, attempt))
     }
   }
 
@@ -68,7 +69,11 @@ extension RemoteFileSystem {
   }
 
   public func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
-    try await perform { attempt throws(CallError) in try await attempt.session.attributes(of: inode) }
+    if let attributes = files.prefetched.attributes(of: inode) { return attributes }
+    let current = files.beginQuery()
+    return try await perform { attempt throws(CallError) in
+      current(try await attempt.session.attributes(of: inode))
+    }
   }
 
   private static func attributes(_ attempt: Attempt, _ inode: InodeNumber) async throws(CallError)
@@ -277,7 +282,8 @@ extension RemoteFileSystem {
   )
     async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
   {
-    try await perform { attempt throws(CallError) in
+    let current = files.beginQuery()
+    return try await perform { attempt throws(CallError) in
       var request = Wormfs_ReadDirRequest()
       request.ino = directory.rawValue
       request.cursor = DirectoryCursor.bytes(cookie)
@@ -295,7 +301,7 @@ extension RemoteFileSystem {
             name: entry.name, cookie: cookie, inode: InodeNumber(entry.ino), kind: kind)
         }
         return FileInterface.DirectoryEntry(
-          name: entry.name, cookie: cookie, attributes: try attempt.session.received(entry.attr))
+          name: entry.name, cookie: cookie, attributes: current(try attempt.session.received(entry.attr)))
       }
     }
   }
@@ -383,7 +389,7 @@ extension RemoteFileSystem {
   {
     while !Task.isCancelled {
       do {
-        try await perform { attempt throws(CallError) in try await Self.watch(attempt, deliver) }
+        try await perform { attempt throws(CallError) in try await self.watch(attempt, deliver) }
       } catch {
         if Task.isCancelled { return }
         throw error
@@ -392,7 +398,7 @@ extension RemoteFileSystem {
   }
 
   /// Returns when the connection is lost after the first event.
-  private static func watch(
+  private func watch(
     _ attempt: Attempt, _ deliver: @Sendable (FileSystemChange) async -> Void
   ) async throws(CallError) {
     let call = try await attempt.session.start(Methods.watchEvents, lane: .waiting)
@@ -403,7 +409,13 @@ extension RemoteFileSystem {
         try await call.requests.finish()
         while let event = try await call.responses.next() {
           hasBegun = true
-          await deliver(FileSystemChange(event))
+          let change = FileSystemChange(event)
+          if case .inode(let inode) = change {
+            files.outdate(inode)
+          } else if change == .all {
+            files.outdate(nil)
+          }
+          await deliver(change)
         }
       }
     } catch {

@@ -80,10 +80,14 @@ extension RemoteFileSystem {
     if let caller = attempt.caller(caller) { request.caller = caller }
     let formerSize =
       mode.contains(.truncate) ? try await prepareTruncation(of: inode, to: 0, before: before, attempt) : 0
+    let prefetch = files.prefetched.begin(inode)
+    // A writer that comes later ends the entry by opening the file.
+    request.prefetches =
+      mode.contains(.prefetch) && !files.files(of: inode).contains { $0.mode.contains(.write) }
     let response = try await attempt.session.call(Methods.open, request)
-    return opened(
-      try attempt.session.received(response.attr), mode, formerSize: formerSize, caller, response.handle,
-      attempt.session)
+    let attributes = try attempt.session.received(response.attr)
+    files.prefetched.finish(request.prefetches ? prefetch : nil, attributes, content: response.content)
+    return opened(attributes, mode, formerSize: formerSize, caller, response.handle, attempt.session)
   }
 
   /// - Parameter formerSize: the size before a truncation.
@@ -110,6 +114,11 @@ extension RemoteFileSystem {
     -> ByteBuffer
   {
     let file = try files.file(handle)
+    if let content = files.prefetched.read(file.inode, at: offset, count: count),
+      file.mode.contains(.prefetch), file.post(.read)
+    {
+      return content
+    }
     return try await perform { attempt throws(CallError) in
       let remote = try await self.files.handle(of: file, in: attempt.session)
       if attempt.session.offersDirectReads && Self.directReadBytes.contains(count) && attempt.doubts.isEmpty {
@@ -359,15 +368,21 @@ extension RemoteFileSystem {
     if file.hasWrites {
       do { try await store(file) } catch { failure = error }
     }
+    // Other clients may be waiting for the end of a writer or of a lock.
+    let mayWait =
+      configuration.combinesCalls && !file.mode.contains(.write) && !files.locks.hasLock(on: file.inode)
     files.locks.removeAll(of: file)
     do {
-      try await perform { attempt throws(CallError) in
-        try await attempt.session.release(try await self.files.handle(of: file, in: attempt.session))
+      if !(mayWait && file.post(.released)) {
+        try await perform { attempt throws(CallError) in
+          try await attempt.session.release(try await self.files.handle(of: file, in: attempt.session))
+        }
       }
     } catch {
       failure = failure ?? error
     }
     files.remove(handle)
+    if files.files(of: file.inode).isEmpty { files.prefetched.forget(file.inode) }
     try file.reportLoss()
     if let failure { throw failure }
   }

@@ -33,6 +33,8 @@ public final class RemoteFileSystem: FileOperations {
     public var connectTimeout = Duration.seconds(5)
     /// The time without input after which a connection with open calls is tested, and the time for its response.
     public var keepalive = Duration.seconds(5)
+    /// Lets news that no program waits for travel with later calls.
+    public var combinesCalls = false
 
     public init(nodes: [HostPort], user: String, key: SecretBytes) {
       self.nodes = nodes
@@ -149,6 +151,8 @@ public final class RemoteFileSystem: FileOperations {
     _ body: @escaping @Sendable (Attempt) async throws(CallError) -> Output
   ) async throws(FileOperationError) -> Output {
     let losses = files.lockLosses
+    // A change of a name does not say whose links and times it has changed.
+    defer { files.prefetched.forget(nil) }
     return try await perform { attempt throws(CallError) in
       if self.files.lockLosses != losses { throw .failed(OpenFiles.lostLock) }
       var (attempt, found) = (attempt, Output?.none)

@@ -16,6 +16,7 @@ final class FileSession: Sendable {
     let handle: FileHandle
     let inode: InodeNumber
     let isAppending: Bool
+    var hasNoticeOfRead = false
   }
 
   private struct State {
@@ -47,6 +48,8 @@ final class FileSession: Sendable {
   private let lastCall: Atomic<UInt64>
   private let state = LockedValue(State())
   private let ending = AsyncMutex()
+  /// A call that repeats a notice must not overtake it.
+  private let noticing = AsyncMutex()
 
   init(
     _ number: UInt64, user: String, client: UUID, lockHolder: UUID?, _ files: any FileOperations,
@@ -148,14 +151,37 @@ final class FileSession: Sendable {
   func hasOpen(_ inode: InodeNumber) -> Bool { state.withLock { $0.counts[inode] != nil } }
 
   func close(_ number: UInt64) async throws(FileOperationError) {
-    let open = try state.withLock { (state) throws(FileOperationError) in
-      guard let open = state.handles.removeValue(forKey: number) else { throw FileOperationError(.stale) }
+    guard let open = remove(number) else { throw FileOperationError(.stale) }
+    quota.giveBack()
+    try await files.close(open.handle)
+  }
+
+  private func remove(_ number: UInt64) -> OpenHandle? {
+    state.withLock { state in
+      guard let open = state.handles.removeValue(forKey: number) else { return nil }
       let count = state.counts[open.inode, default: 1] - 1
       state.counts[open.inode] = count == 0 ? nil : count
       return open
     }
-    quota.giveBack()
-    try await files.close(open.handle)
+  }
+
+  /// Acts on a notice once, however many calls bring it.
+  func take(_ notice: HandleNotice, of handles: [UUID], on loop: EventLoop) async {
+    await noticing.lock()
+    defer { noticing.unlock() }
+    for file in handles.filter({ $0.high == number }).map(\.low) {
+      switch notice {
+      case .read:
+        guard let open = handle(file), !open.hasNoticeOfRead else { continue }
+        state.withLock { $0.handles[file]?.hasNoticeOfRead = true }
+        do { _ = try await files.read(open.handle, at: 0, count: 0) } catch {
+          logger.debug("recording an access failed", ["cause": .error(error)])
+        }
+      case .released:
+        // Closing waits for the file's writers, with which the call has nothing to do.
+        if let open = remove(file) { loop.spawn { await self.close(open) } }
+      }
+    }
   }
 
   static let ended = FileOperationError(.stale, "the session has ended")

@@ -201,6 +201,7 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
     let client = try client(of: call, .reading)
+    try await takeNotices(of: call, client)
     var (cookie, isDone) = (UInt64(0), false)
     let caller = try await attempt(call) { () throws(FileOperationError) in
       guard let start = DirectoryCursor.cookie(request.cursor) else {

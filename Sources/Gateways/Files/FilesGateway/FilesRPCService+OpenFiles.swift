@@ -36,7 +36,8 @@ extension FilesRPCService {
   ) async throws(GRPCStatus) -> Wormfs_OpenResponse {
     let mode = try await attempt(call) { () throws(FileOperationError) in try Self.mode(request.openFlags) }
     let access = mode.isDisjoint(with: [.write, .truncate]) ? Access.reading : .changing
-    return try await respondOnce(to: call, request, access) { client throws(FileOperationError) in
+    var result = try await respondOnce(to: call, request, access) {
+      client throws(FileOperationError) -> Wormfs_OpenResponse in
       var caller = try client.caller(of: request)
       let inode: InodeNumber
       if request.reopens, case .ino(let number) = request.ref.target {
@@ -65,8 +66,18 @@ extension FilesRPCService {
       response.lock = self.lease(opened.handle)
       return response
     }
+    // The session keeps the responses to numbered requests, so the content is added afterwards.
+    if request.prefetches, result.attr.kind == .file, result.attr.size <= Self.prefetchedBytesMaximum {
+      let client = try client(of: call, .reading)
+      result.content = try await attempt(call) { [result] () throws(FileOperationError) in
+        let open = try handle(result.handle, of: client)
+        return await client.files.prefetch(open.handle, count: Int(result.attr.size)) ?? ByteBuffer()
+      }
+    }
+    return result
   }
 
+  private static let prefetchedBytesMaximum: UInt64 = 64 << 10
   /// O_DIRECTORY on x86-64.
   private static let directoryFlag: UInt32 = 0o200000
 

@@ -99,6 +99,7 @@ public final class FilesRPCService: Sendable {
     _ body: (Client) async throws(FileOperationError) -> Output
   ) async throws(GRPCStatus) -> Output {
     let client = try client(of: call, access)
+    try await takeNotices(of: call, client)
     let output = try await attempt(call) { () throws(FileOperationError) in
       // Administration takes long, and moves and deletes chunks.
       try await RequestBarrier.scope(isShared: access != .administration) { () throws(FileOperationError) in
@@ -112,6 +113,14 @@ public final class FilesRPCService: Sendable {
   /// Gives the client what it needs to ask a later run whether the changes so far have survived.
   func addMark(to call: GRPCCall) throws(GRPCStatus) {
     if let mark = administration.mark { try call.trailingMetadata.append(LogMark.trailer, mark.description) }
+  }
+
+  func takeNotices(of call: GRPCCall, _ client: Client) async throws(GRPCStatus) {
+    for notice in HandleNotice.allCases {
+      guard let text = call.metadata.text(notice.rawValue) else { continue }
+      await client.session.take(notice, of: HandleNotice.handles(in: text), on: call.loop)
+      try call.trailingMetadata.append(HandleNotice.trailer, notice.rawValue)
+    }
   }
 
   /// Responds like `respond`. If the client repeats the request, because it lost the response, it gets the first one.

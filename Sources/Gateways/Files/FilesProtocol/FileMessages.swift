@@ -323,6 +323,27 @@ public enum FileSessionMetadata {
   public static let ended = "ended"
 }
 
+/// News of a handle that is not worth a call. It travels in the metadata of other calls, until one has the trailer.
+public enum HandleNotice: String, CaseIterable, Sendable {
+  /// A program has read the content that came with `Open`.
+  case read = "wormfs-read"
+  case released = "wormfs-released"
+
+  public static let trailer = "wormfs-noticed"
+  /// The handles of each kind in one call.
+  public static let handlesMaximum = 32
+
+  public static func text(of handles: Set<UUID>) -> String {
+    handles.map { $0.text() }.joined(separator: ",")
+  }
+
+  public static func handles(in text: String) -> [UUID] {
+    text.utf8.split(separator: UInt8(ascii: ",")).prefix(handlesMaximum).compactMap {
+      UUID(String(Substring($0)))
+    }
+  }
+}
+
 extension Wormfs_FileInfo {
   public init(_ file: FileSummary) {
     self.init()

@@ -134,6 +134,8 @@ final class KernelFileTable: Sendable {
     var new: Set<InodeNumber> = []
     /// The generations of files whose content the kernel may have cached. Uncommitted changes only move the time.
     var generations: [InodeNumber: (UInt64, modified: Timestamp)] = [:]
+    /// Those of them that were last opened for reading, and that the kernel has not forgotten since.
+    var cached: Set<InodeNumber> = []
   }
 
   private static let generationsMaximum = 65_536
@@ -152,7 +154,9 @@ final class KernelFileTable: Sendable {
       state.files[address] = file
       if state.generations.count >= Self.generationsMaximum {
         state.generations.removeAll(keepingCapacity: true)
+        state.cached.removeAll(keepingCapacity: true)
       }
+      if mode.contains(.write) { state.cached.remove(file.inode) } else { state.cached.insert(file.inode) }
       return state.generations.updateValue(generation, forKey: file.inode).map { $0 == generation } ?? false
     }
     // Close-to-open consistency: a file that is opened shows what other clients wrote before they closed it.
@@ -167,6 +171,10 @@ final class KernelFileTable: Sendable {
       state.new.remove(file.inode)
     }
   }
+
+  func isCached(_ inode: InodeNumber) -> Bool { state.withLock { $0.cached.contains(inode) } }
+
+  func forget(_ inode: InodeNumber) { state.withLock { _ = $0.cached.remove(inode) } }
 
   func isNew(_ inode: InodeNumber) -> Bool { state.withLock { $0.new.contains(inode) } }
 

@@ -35,12 +35,21 @@ extension Mount {
     callbacks.open = { request, inode, information in
       guard let information = information?.pointee else { return MountRequest(request).fail(.invalid) }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
-        let mode = OpenMode(information.flags, on: mount)
+        var mode = OpenMode(information.flags, on: mount)
+        if mount.options.usesCache, mode.isDisjoint(with: [.write, .truncate]),
+          !mount.openFiles.isCached(InodeNumber(inode))
+        {
+          mode.insert(.prefetch)
+        }
         let opened = try await mount.operations.open(InodeNumber(inode), mode, as: request.caller)
         try await mount.add(opened, mode, by: request.caller, information) {
           fuse_reply_open(request.pointer, &$0)
         }
       }
+    }
+    callbacks.forget = { request, inode, _ in
+      MountRequest(request).mount.openFiles.forget(InodeNumber(inode))
+      fuse_reply_none(request)
     }
     callbacks.read = { request, _, count, offset, information in
       guard let file = KernelFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
