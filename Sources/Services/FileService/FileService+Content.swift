@@ -136,7 +136,7 @@ extension FileService {
     let (extends, now) = (!keepsSize && range.upperBound > file.attributes.size, clock.now())
     if extends { apply(to: file) { $0.truncate(to: range.upperBound, time: now) } }
     // Clients do not repeat this after a crash.
-    if removes || zeroes || extends { try await commitLocked(file) }
+    if removes || zeroes || extends { try await commitRequest(to: file) }
   }
 
   /// Throws ENOSPC if a range could not be filled now. Nothing is set aside, since each write makes new chunks anyway.

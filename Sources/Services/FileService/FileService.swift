@@ -214,7 +214,7 @@ public final class FileService: Sendable {
     defer { state.withLock { $0.activity.end() } }
     let content: ContentChange? = if case .write(let change) = command { change } else { nil }
     if let reply = try await recordCreation(with: content) { return reply }
-    return try await send(command, id: client == nil ? nil : RecordedRequest.takeKey())
+    return try await send(command, id: client == nil ? content?.request.key : RecordedRequest.takeKey())
   }
 
   /// Only for `submit` and `recordCreation`, which keep the order of commands.

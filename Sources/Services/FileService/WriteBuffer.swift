@@ -66,6 +66,8 @@ struct WriteBuffer: Sendable {
   var isCopy: Bool?
   /// Rises whenever the committed stripes change, which invalidates queries that began before.
   private(set) var commits = 0
+  /// Goes into the next commit.
+  var request = ContentChange.Request()
 
   private var dirty: [UInt64: StripeBuffer] = [:]
   private var storing: [UInt64: StripeBuffer] = [:]
@@ -461,10 +463,12 @@ struct WriteBuffer: Sendable {
   /// Returns the change for the log, once all stripes are stored. A retry contains all that the failed commit had.
   func beginCommit() -> ContentChange {
     precondition(dirty.isEmpty && storing.isEmpty, "stripes are stored before their commit")
-    return ContentChange(
+    var change = ContentChange(
       attributes.inode, size: attributes.size, stripeBytes: coding.stripeBytes,
       stripes: stored.values.sorted { $0.index < $1.index }, removedFrom: removedFrom,
       removed: removed.sorted(), modified: attributes.modified.nanoseconds, dropsPrivileges: dropsPrivileges)
+    change.request = request
+    return change
   }
 
   /// Returns a change that only empties the file, to free space for its new content; nil unless `replacesContent`.

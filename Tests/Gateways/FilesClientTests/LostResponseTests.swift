@@ -134,8 +134,7 @@ import Testing
     }
   }
 
-  /// A hole is punched again at once, in the same session, and the crash might interrupt that too.
-  @Test(arguments: Change.allCases.filter { $0 != .punch })
+  @Test(arguments: Change.allCases)
   func isSentAgainIfItWasNotExecuted(_ change: Change) async throws {
     let (error, isAsBefore) = try await run(change, losing: .request)
     #expect(error == nil && !isAsBefore)

@@ -163,9 +163,11 @@ def test_calls_that_are_under_way_at_a_failover_take_effect_once(cluster, long):
                     file.write(b"1")
                     file.write(b"2")
                     change(file.fileno())
+                for size in (5, 6):
+                    os.posix_fallocate(file.fileno(), 0, size)
             first.rename(second)
             first.mkdir()
-            assert read(second) == b"1212"
+            assert read(second) == b"1212\0\0"
             second.unlink()
             first.rmdir()
             rounds[number] += 1

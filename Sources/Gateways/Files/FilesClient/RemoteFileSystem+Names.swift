@@ -76,7 +76,7 @@ extension RemoteFileSystem {
     }
   }
 
-  private static func attributes(_ attempt: Attempt, _ inode: InodeNumber) async throws(CallError)
+  static func attributes(_ attempt: Attempt, _ inode: InodeNumber) async throws(CallError)
     -> FileAttributes
   {
     try await attempt.session.attributes(of: inode)

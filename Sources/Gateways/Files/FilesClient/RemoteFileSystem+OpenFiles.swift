@@ -255,19 +255,20 @@ extension RemoteFileSystem {
   {
     let file = try files.file(handle)
     try await storeWrites(of: file.inode)
-    try await perform { attempt throws(CallError) in
+    let attributes = try await performChange(
+      of: { [$0.inode] }, changesContent: true, ifExecuted: Self.attributes
+    ) { attempt throws(CallError) in
       var request = Wormfs_FallocateRequest()
       request.ref.handle = try await self.files.handle(of: file, in: attempt.session)
       try file.checkWritable()
-      // The call has no number, so the session would execute it again too.
-      try await attempt.doubts.checkNotExecuted(witness: file.inode, in: attempt.session)
+      try await attempt.unresolved.checkNotExecuted(witness: file.inode, in: attempt.session)
+      request.request = attempt.request
       request.offset = range.lowerBound
       request.size = range.upperBound - range.lowerBound
       request.mode = UInt32(bitPattern: mode)
-      let response = try await attempt.session.call(Methods.fallocate, request)
-      self.unsynced.note([file.inode], changesContent: true, in: attempt.session)
-      self.files.noteVersion(try attempt.session.received(response.attr))
+      return try attempt.session.received(try await attempt.session.call(Methods.fallocate, request).attr)
     }
+    files.noteVersion(attributes)
   }
 
   public func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)

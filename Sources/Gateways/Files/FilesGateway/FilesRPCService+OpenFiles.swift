@@ -234,16 +234,16 @@ extension FilesRPCService {
   public func fallocate(
     _ request: Wormfs_FallocateRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_AttrResponse {
-    try await respond(to: call, .changing) { client throws(FileOperationError) in
+    try await respondOnce(to: call, request) { client throws(FileOperationError) in
       guard case .handle(let bytes) = request.ref.target else {
         throw FileOperationError(.badDescriptor, "Fallocate needs a handle")
       }
-      let open = try handle(bytes, of: client)
+      let open = try self.handle(bytes, of: client)
       let (end, overflow) = request.offset.addingReportingOverflow(request.size)
       if overflow { throw FileOperationError(.fileTooBig) }
       try await client.files.allocate(
         request.offset..<end, mode: Int32(bitPattern: request.mode), of: open.handle)
-      return try await response(of: open.inode, client, isBrief: request.brief)
+      return try await self.response(of: open.inode, client, isBrief: request.brief)
     }
   }
 

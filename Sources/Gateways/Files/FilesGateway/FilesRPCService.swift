@@ -300,6 +300,7 @@ protocol NumberedRequest: Sendable {
 }
 
 extension Wormfs_CreateRequest: NumberedRequest {}
+extension Wormfs_FallocateRequest: NumberedRequest {}
 extension Wormfs_LinkRequest: NumberedRequest {}
 extension Wormfs_MkdirRequest: NumberedRequest {}
 extension Wormfs_MknodRequest: NumberedRequest {}

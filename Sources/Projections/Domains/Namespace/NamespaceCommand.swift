@@ -145,6 +145,15 @@ public struct ContentChange: Hashable, Sendable {
   public var isFromBackup = false
   /// True if the change only merges patches into their stripe.
   public var isMerge = false
+  public var request = Request()
+
+  /// The request of a client that is committed with the content.
+  public struct Request: Hashable, Sendable {
+    /// The idempotency key of the command.
+    public var key: ByteBuffer?
+
+    public init() {}
+  }
 
   public init(
     _ inode: InodeNumber, size: UInt64, stripeBytes: Int, stripes: [FileStripe] = [],

@@ -22,6 +22,15 @@ enum RecordedRequest {
   static func takeKey() -> ByteBuffer? { key?.withLock { $0.take() } }
 }
 
+extension FileService {
+  /// Like `commitLocked`, for the commit that completes the task's request.
+  func commitRequest(to file: OpenFile) async throws(FileOperationError) {
+    file.withBuffer { $0.request.key = RecordedRequest.takeKey() }
+    defer { file.withBuffer { $0.request = ContentChange.Request() } }
+    try await commitLocked(file)
+  }
+}
+
 extension FileAdministrator {
   public func record<Output>(
     request id: UUID, _ body: () async throws(FileOperationError) -> Output
