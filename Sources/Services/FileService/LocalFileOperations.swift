@@ -123,21 +123,22 @@ public final class LocalFileOperations: FileOperations {
 
   /// Programs that unpack or copy a file set its attributes before they close it. One command can record them with the content.
   ///
-  /// - Returns: false if the change needs a command of its own, as it does in a cluster, which records the request with it.
+  /// - Returns: false if the change needs a command of its own.
   private func join(_ change: AttributeChange, withContentOf file: OpenFile, as caller: Caller)
     async throws(FileOperationError) -> Bool
   {
     try await service.checkPathLocks(against: .inode(file.inode), by: id)
     if defersCreations, !caller.needsCheck, await service.deferChange(change, of: file) { return true }
-    guard case .at? = change.modified, change == AttributeChange(modified: change.modified),
-      !service.chunks.isInCluster, [0, file.attributes.user].contains(caller.user)
+    // A new file has no former content that other permissions could expose.
+    guard
+      change == AttributeChange(modified: change.modified)
+        || file.withBuffer({ $0.hasFreshNames && $0.commits == 0 }),
+      !caller.needsCheck || [0, file.attributes.user].contains(caller.user)
     else { return false }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     guard file.withBuffer({ $0.isModified && $0.uncommittedStripes > 0 }) else { return false }
-    let now = service.clock.now()
-    file.withBuffer { _ = $0.set(change, at: now) }
-    try await service.commitLocked(file)
+    try await service.commitRequest(to: file, setting: change, as: caller)
     return true
   }
 

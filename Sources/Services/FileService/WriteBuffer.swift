@@ -140,13 +140,8 @@ struct WriteBuffer: Sendable {
   /// Takes over attributes that the next command records, and returns the result.
   @discardableResult
   mutating func set(_ change: AttributeChange, at time: Timestamp) -> FileAttributes {
-    attributes.mode = change.mode.map { $0 & 0o7777 } ?? attributes.mode
-    (attributes.user, attributes.group) = (change.user ?? attributes.user, change.group ?? attributes.group)
-    if let accessed = change.accessed { attributes.accessed = accessed.timestamp(time) }
-    if let modified = change.modified {
-      (lastChange, attributes.modified) = (written, modified.timestamp(time))
-    }
-    attributes.changed = time
+    if change.modified != nil { lastChange = written }
+    attributes = change.applied(to: attributes, at: time)
     return attributes
   }
 

@@ -179,7 +179,7 @@ struct SmallFileTests {
     }
   }
 
-  @Test func `a file and its time take one event, and reads none until a checkpoint`() async throws {
+  @Test func `a file and its time take one command, and reads none until a checkpoint`() async throws {
     try await FileServiceFixture().withService { service in
       let files = service.connect(as: Self.client)
       let opened = try await files.createAndOpen(
@@ -193,7 +193,7 @@ struct SmallFileTests {
       _ = try await files.read(opened.handle, at: 0, count: 1)
       try await files.close(opened.handle)
       let seen = try await files.attributes(of: inode)
-      #expect(service.checkpointer.end == start + 1)
+      #expect(service.checkpointer.end == start + 2)
       #expect(seen.modified == time && seen.size == 1 && seen.accessed > seen.changed)
       await service.checkpoint()
       #expect(try await service.inode(inode).attributes == seen)

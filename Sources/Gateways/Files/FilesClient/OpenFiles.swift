@@ -25,6 +25,7 @@ final class OpenFiles: Sendable {
 
   let kept: KeptBytes
   let locks = HeldLocks()
+  let changes = HeldChanges()
   let prefetched = PrefetchedFiles()
   let logger: Logger
   private let state = LockedValue(State())
@@ -74,13 +75,16 @@ final class OpenFiles: Sendable {
   /// Drops what the client knows of a file that may have changed, or with nil of all files.
   func outdate(_ inode: InodeNumber?) {
     prefetched.forget(inode)
+    changes.seal(inode)
   }
 
   /// Returns the function through which the attributes in the response to a query have to pass.
   func beginQuery() -> @Sendable (FileAttributes) -> FileAttributes {
+    // The response may be from before a flush that ends meanwhile.
+    let held = changes.all
     return { attributes in
       self.prefetched.compare(with: attributes)
-      return attributes
+      return held[attributes.inode]?.applied(to: attributes) ?? attributes
     }
   }
 

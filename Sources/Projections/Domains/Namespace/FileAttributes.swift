@@ -163,3 +163,33 @@ public struct FileOperationError: Error, Hashable, Sendable {
 extension FileOperationError: CustomStringConvertible {
   public var description: String { reason.map { "\(number): \($0)" } ?? "\(number)" }
 }
+
+extension AttributeChange {
+  /// One change with the effect of this one and a later one, on a file without privileges. Neither has a size.
+  public func followed(by later: AttributeChange) -> AttributeChange {
+    AttributeChange(
+      mode: later.mode ?? mode, user: later.user ?? user, group: later.group ?? group,
+      accessed: later.accessed ?? accessed, modified: later.modified ?? modified)
+  }
+
+  /// Returns the attributes of a file without privileges after this change, which has no size.
+  public func applied(to file: FileAttributes, at time: Timestamp) -> FileAttributes {
+    var file = file
+    (file.mode, file.user, file.group) = (
+      (mode ?? file.mode) & 0o7777, user ?? file.user, group ?? file.group
+    )
+    file.accessed = accessed?.timestamp(time) ?? file.accessed
+    (file.modified, file.changed) = (modified?.timestamp(time) ?? file.modified, time)
+    return file
+  }
+
+  /// True if the owner of a file is certainly allowed this change, and if no user keeps a right because the change is late.
+  public func mayWait(on file: FileAttributes) -> Bool {
+    let new = applied(to: file, at: file.changed)
+    // The owner could take any permission back.
+    return size == nil && accessed != .now && modified != .now && file.accessACL == nil
+      && !file.hasCapabilities
+      && (file.mode | new.mode) & 0o6000 == 0 && file.mode & ~new.mode & 0o077 == 0
+      && ((new.user, new.group) == (file.user, file.group) || file.user == 0 && file.mode & 0o077 == 0)
+  }
+}

@@ -151,6 +151,9 @@ public struct ContentChange: Hashable, Sendable {
   public struct Request: Hashable, Sendable {
     /// The idempotency key of the command.
     public var key: ByteBuffer?
+    /// They are set after the content.
+    public var attributes = AttributeChange()
+    public var caller = Caller.root
 
     public init() {}
   }

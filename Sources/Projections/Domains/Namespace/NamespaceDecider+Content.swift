@@ -76,7 +76,10 @@ extension NamespaceDecider {
     }
     (attributes.size, attributes.storedBytes) = (change.size, storedBytes)
     attributes.modified = Timestamp(nanoseconds: event.modifiedNs)
-    return ([.written(event)], change.isMerge ? attributes : changed(attributes))
+    if !change.isMerge { attributes = changed(attributes) }
+    if change.request.attributes == AttributeChange() { return ([.written(event)], attributes) }
+    let last = try set(change.request.attributes, of: attributes, change.request.caller)
+    return ([.written(event)] + last.events, last.attributes)
   }
 
   /// Returns a stripe of a change as its event has to record it.

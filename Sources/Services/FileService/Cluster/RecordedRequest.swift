@@ -24,8 +24,12 @@ enum RecordedRequest {
 
 extension FileService {
   /// Like `commitLocked`, for the commit that completes the task's request.
-  func commitRequest(to file: OpenFile) async throws(FileOperationError) {
-    file.withBuffer { $0.request.key = RecordedRequest.takeKey() }
+  func commitRequest(
+    to file: OpenFile, setting change: AttributeChange = AttributeChange(), as caller: Caller = .root
+  ) async throws(FileOperationError) {
+    file.withBuffer {
+      ($0.request.key, $0.request.attributes, $0.request.caller) = (RecordedRequest.takeKey(), change, caller)
+    }
     defer { file.withBuffer { $0.request = ContentChange.Request() } }
     try await commitLocked(file)
   }
