@@ -131,6 +131,13 @@ extension FileService {
     if deferredCreation(of: file.inode) != nil { try await recordCreation() }
   }
 
+  /// Records the attributes that wait for the content of a file, before something is decided by the tables.
+  func recordAttributes(of inode: InodeNumber) async throws(FileOperationError) {
+    if let file = openFile(inode), file.withBuffer({ $0.waiting != AttributeChange() }) {
+      try await commit(file)
+    }
+  }
+
   /// For queries, which go on without the log.
   func recordCreationIfPossible() async {
     if state.withLock({ $0.creation == nil }) { return }

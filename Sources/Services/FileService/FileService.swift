@@ -273,6 +273,7 @@ public final class FileService: Sendable {
   func changeExtendedAttribute(_ command: NamespaceCommand, by client: UUID? = nil)
     async throws(FileOperationError)
   {
+    if client != nil { try await recordAttributes(of: command.subject) }
     let attributes = try await change(command, by: client)
     openFile(attributes.inode)?.update(attributes)
   }

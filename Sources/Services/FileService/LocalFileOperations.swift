@@ -112,6 +112,7 @@ public final class LocalFileOperations: FileOperations {
         if file.withBuffer({ $0.awaitsContent }) { try await service.checkEmptying(file) }
         try await service.commit(file)
       }
+      try await service.recordAttributes(of: inode)
       let changed = try await service.change(.setAttributes(rest, inode, caller), by: id)
       service.openFile(inode)?.update(changed)
       attributes = service.current(changed)
@@ -132,12 +133,15 @@ public final class LocalFileOperations: FileOperations {
     // A new file has no former content that other permissions could expose.
     guard
       change == AttributeChange(modified: change.modified)
-        || file.withBuffer({ $0.hasFreshNames && $0.commits == 0 }),
+        || file.withBuffer({ $0.isNew }),
       !caller.needsCheck || [0, file.attributes.user].contains(caller.user)
     else { return false }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     guard file.withBuffer({ $0.isModified && $0.uncommittedStripes > 0 }) else { return false }
+    let now = service.clock.now()
+    if defersCreations, !caller.needsCheck, file.withBuffer({ $0.hold(change, at: now) }) { return true }
+    if file.withBuffer({ $0.waiting != AttributeChange() }) { return false }
     try await service.commitRequest(to: file, setting: change, as: caller)
     return true
   }
@@ -301,6 +305,7 @@ public final class LocalFileOperations: FileOperations {
   public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
     -> OpenedFile
   {
+    if caller.needsCheck { try await service.recordAttributes(of: inode) }
     let stored = try await service.inode(inode)
     // A deleted file is used through the handles that were opened before.
     if stored.attributes.links == 0 && service.openFile(inode) == nil && !mode.contains(.reopen) {
@@ -494,6 +499,7 @@ public final class LocalFileOperations: FileOperations {
       }
       failure = failure ?? service.discarded.error(of: inode)
     }
+    for inode in state.withLock({ Array($0.counts.keys) }) { try await service.recordAttributes(of: inode) }
     try await service.recordCreation()
     try await service.checkpointer.sync()
     if let failure { throw failure }

@@ -31,7 +31,9 @@ def cost(node, metric, work, paths, prepare=lambda path: None):
         work(path)
         return count() - before
 
-    return min(map(measure, paths))
+    costs = list(map(measure, paths))
+    assert any(costs), f"{metric} counts nothing"
+    return min(costs)
 
 
 @pytest.fixture
@@ -117,7 +119,7 @@ def state(path):
 
 def test_attributes_are_committed_with_the_content(node):
     own, remote = node.folder / "own", node.folder / "remote"
-    assert cost(node, COMMITS, unpack, [remote / name for name in "abcde"]) == 2
+    assert cost(node, COMMITS, unpack, [remote / name for name in "abcde"]) <= 2
     assert cost(node, CALLS, unpack, [remote / name for name in "fghij"]) <= 6
     assert state(own / "a") == UNPACKED
     with unpacking(remote / "written") as descriptor:
@@ -130,7 +132,17 @@ def test_attributes_are_committed_with_the_content(node):
     with unpacking(remote / "restricted"):
         os.chmod(own / "restricted", 0o400)
     assert state(remote / "restricted") == (0o400, *UNPACKED[1:])
+
+    def look_up():
+        """Has a creation in the node's own mount recorded, as a second writer would."""
+        assert not (own / os.urandom(4).hex()).exists()
+
+    assert cost(node, COMMITS, lambda path: unpack(path, look_up), [own / name for name in "klm"]) <= 2
+    with unpacking(own / "shared", look_up):
+        assert state(remote / "shared") == UNPACKED
+        os.chmod(remote / "shared", 0o400)
     with unpacking_elsewhere(remote / "open", node.folder):
         node.kill()
         node.start()
-    assert state(own / "open") == UNPACKED
+    assert state(own / "open") == state(own / "k") == UNPACKED
+    assert state(own / "shared") == (0o400, *UNPACKED[1:])

@@ -48,7 +48,7 @@ public enum NamespaceCommand: Hashable, Sendable {
   case pruneSnapshots([InodeNumber])
 
   /// The inode or directory whose commands are decided in order.
-  var subject: InodeNumber {
+  public var subject: InodeNumber {
     switch self {
     case .createRoot, .removeDeleted, .expireNames, .numberDisk, .skipNumbers, .recordRun, .recordScrub,
       .recordLockHolder, .moveStripe, .createSnapshot, .deleteSnapshot, .pruneSnapshots:
