@@ -97,7 +97,7 @@ package struct FilesConfiguration: ConfigurationSection {
     section.section("http", \.http, "The files over HTTP and WebDAV, for the users of the API.")
     section.key(
       "merge_delay", \.mergeDelay, .duration(.seconds(1) ... .seconds(31_536_000)),
-      "Time without a change of a file after which its patches are merged into their stripes.")
+      "Age from which a patch is merged into its stripe.")
     section.sections(
       "snapshots", \.snapshots, by: .entryName, placeholder: "<schedule>", count: 0...16,
       "Schedules of snapshots by name, such as hourly. The snapshots of a schedule that is removed stay.")
@@ -168,7 +168,6 @@ package struct FilesConfiguration: ConfigurationSection {
     service.fileBytesMaximum = UInt64(fileBytesMaximum)
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
-    service.mergeDelay = mergeDelay
     service.owner = .process
     service.owner.needsCheck = false
     (service.checkpointInterval, service.gracePeriod) = (checkpointInterval, lease)

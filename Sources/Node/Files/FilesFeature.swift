@@ -98,7 +98,7 @@ package struct FilesFeature: NodeFeature {
     }
     if scope.isServing {
       if !chunks.isInCluster { scope.every(.seconds(1), "files-packs") { try await chunks.maintainPacks() } }
-      scope.every(configuration.mergeDelay, "files-merge") { try await service.mergePatches() }
+      scope.spawn { await service.mergePatches(every: configuration.mergeDelay) }
       // The job reports settings that cannot be read.
       let schedules = (try? await shared.inForce()?.snapshotSchedules) ?? []
       scope.every(schedules.map { $0.interval / 10 }.reduce(Self.scheduleInterval, min), "files-snapshots") {

@@ -3,7 +3,7 @@ import Core
 import Database
 import Disk
 import FileInterface
-public import Namespace
+import Namespace
 import Observability
 import Runtime
 
@@ -37,21 +37,35 @@ extension FileService {
     return true
   }
 
-  /// Merges the patches of the files that have not changed for a while. It runs at the scrubber's rate.
-  public func mergePatches() async throws(FileOperationError) {
-    let delay = Int64(configuration.mergeDelay.wholeNanoseconds)
+  /// A merge holds up the writers of its file, which therefore get this many times as long before the next one.
+  private static let writersShare = 9
+
+  /// Works until the task is cancelled. Each pass merges the patches that were there when the pass before it began.
+  public func mergePatches(every interval: Duration) async {
+    var lastPass = newVersion(after: 0)
+    await PeriodicJob("files-merge", every: interval, time: time).run(logger: logger) {
+      try await mergePatches(before: exchange(&lastPass, with: newVersion(after: 0)))
+    }
+  }
+
+  /// Merges the stripes that have a patch which is older than a version. It runs at the scrubber's rate.
+  func mergePatches(before version: UInt64 = .max) async throws(FileOperationError) {
     var last: StripeID?
     // Merging must neither cost redundancy, nor make deleted files give way.
     while !Task.isCancelled, canReclaimSpace,
       !chunks.disks.contains(where: { $0.isFull(for: StripeIndex.patchedBytesMaximum) })
     {
-      let (after, time) = (last, Timestamp(nanoseconds: clock.now().nanoseconds - delay))
+      // Versions that this node has not reached are those of another cluster, or of a clock that was ahead.
+      let (after, young) = (last, version...max(version, newVersion(after: 0)))
       last = try await read(isBrief: false) { queries throws(DatabaseError) in
-        try await queries.patchedStripe(after: after, unchangedSince: time)
+        try await queries.patchedStripe(after: after, ignoring: young)
       }
       guard let id = last else { return }
       do {
-        await Scrubber(self).pause(stripes: 1, bytes: try await merge(id))
+        let began = time.monotonic
+        let bytes = try await merge(id)
+        if openFile(id.inode) != nil { _ = await pause(time.monotonic.since(began) * Self.writersShare) }
+        await Scrubber(self).pause(stripes: 1, bytes: bytes)
       } catch {
         if error.number == .interrupted || error.number == .stale { continue }
         logger.warning(
@@ -63,7 +77,10 @@ extension FileService {
 
   /// Returns the number of bytes that it has written.
   private func merge(_ id: StripeID) async throws(FileOperationError) -> Int {
-    try await withUnmodifiedFile(id.inode) { file throws(FileOperationError) in
+    try await withUnmodifiedFile(id.inode, commits: true) { file throws(FileOperationError) in
+      guard try await committedStripes(id.index, of: file).keys.contains(where: StripeIndex.isPatch) else {
+        return 0
+      }
       // The buffer is not used, because content that fails to be stored from there counts as a lost write.
       let (attributes, stripeBytes) = file.withBuffer { ($0.attributes, $0.coding.stripeBytes) }
       let content = try await content(0..<stripeBytes, of: id.index, in: file)
@@ -93,13 +110,17 @@ extension FileService {
   }
 
   /// Opens a file and holds its mutex. Returns nil if it has uncommitted changes.
+  ///
+  /// - Parameter commits: true to commit writes first, of which a database nearly always has some.
   func withUnmodifiedFile<Output>(
-    _ number: InodeNumber, _ body: (OpenFile) async throws(FileOperationError) -> Output
+    _ number: InodeNumber, commits: Bool = false,
+    _ body: (OpenFile) async throws(FileOperationError) -> Output
   ) async throws(FileOperationError) -> Output? {
     let file = try await open(try await inode(number), writes: true)
     await file.mutex.lock()
     let result = await Result { () async throws(FileOperationError) -> Output? in
-      file.isModified ? nil : try await body(file)
+      if commits, file.withBuffer({ $0.isModified && !$0.replacesContent }) { try await commitLocked(file) }
+      return file.isModified ? nil : try await body(file)
     }
     file.mutex.unlock()
     try await close(file, commits: false)

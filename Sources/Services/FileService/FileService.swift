@@ -39,8 +39,6 @@ public final class FileService: Sendable {
     public var scrub = ScrubPolicy()
     /// The time for which a disk must have failed before its chunks are rebuilt on the others.
     public var rebuildDelay = Duration.seconds(1800)
-    /// The time without a change of a file after which its patches are merged.
-    public var mergeDelay = Duration.seconds(600)
     /// Returns true while the last space for the log is kept for deletions.
     public var isLogShortOfSpace: @Sendable () -> Bool = { false }
 

@@ -79,7 +79,7 @@ struct WriteBuffer: Sendable {
   private var removed: Set<UInt64> = []
   /// A cache of the tables: for each stripe, it and all its patches by their indexes. A hole has none.
   private var committed: [UInt64: [UInt64: FileStripe]] = [:]
-  /// The number of entries that were added since the cache was empty.
+  /// At least the number of entries in the cache.
   private var rememberedCount = 0
   /// True if the cache may have stripes that another file has written.
   private var hasSharedStripes = false
@@ -216,11 +216,22 @@ struct WriteBuffer: Sendable {
     return patches.union(stored.keys.lazy.filter(indexes.contains))
   }
 
-  /// Returns a stripe and its patches, in this order, as far as they reach into a range or beyond it; nil if they are unknown.
+  /// Returns the indexes of the patches that may matter for a read, in order. For a few blocks, their cost does not depend on the
+  /// other patches of the stripe.
+  private func patches(of stripe: UInt64, for range: Range<Int>) -> [UInt64]? {
+    // Beyond the stripe's own content, later patches tell whether the range has zeros or nothing.
+    guard 1...Self.dirtyPatchesMaximum * StripeIndex.blockBytes ~= range.count,
+      case .chunks(let base) = source(of: stripe),
+      range.upperBound <= min(base.contentBytes, StripeIndex.patchedBytesMaximum)
+    else { return patches(of: stripe)?.sorted() }
+    return StripeIndex.blocks(of: range).map { StripeIndex.patch(ofBlock: $0, in: stripe) }
+  }
+
+  /// Returns a stripe and its patches, in this order, as far as they make up a range or show where it ends; nil if they are unknown.
   mutating func layers(of stripe: UInt64, in range: Range<Int>) -> [Layer]? {
-    guard let patches = patches(of: stripe) else { return nil }
+    guard let patches = patches(of: stripe, for: range) else { return nil }
     var layers: [Layer] = []
-    for index in [stripe] + patches.sorted() {
+    for index in [stripe] + patches {
       let start = StripeIndex.start(of: index)
       switch source(of: index) {
       case .unknown: return nil
@@ -249,7 +260,13 @@ struct WriteBuffer: Sendable {
   /// Keeps some stripes with all their patches, unless the committed stripes have changed since their query began.
   mutating func remember(_ stripes: [FileStripe], in range: Range<UInt64>, commits: Int) {
     if self.commits != commits { return }
-    if rememberedCount > Self.committedMaximum { (committed, rememberedCount) = ([:], 0) }
+    if rememberedCount > Self.committedMaximum {
+      // An arbitrary quarter goes, since the files that outgrow the cache are read at random places or once.
+      for (position, index) in Array(committed.keys).enumerated() where position.isMultiple(of: 4) {
+        committed[index] = nil
+      }
+      rememberedCount = committed.values.reduce(0) { $0 + max(1, $1.count) }
+    }
     rememberedCount += range.count + stripes.count(where: \.isPatch)
     for index in range { committed[index] = [:] }
     for stripe in stripes { committed[stripe.base]?[stripe.index] = stripe }
@@ -302,7 +319,7 @@ struct WriteBuffer: Sendable {
 
   /// Returns whether a write should become patches; nil if that is unknown.
   func takesPatches(for range: Range<Int>, of index: UInt64) -> Bool? {
-    let blocks = range.lowerBound / StripeIndex.blockBytes...(range.upperBound - 1) / StripeIndex.blockBytes
+    let blocks = StripeIndex.blocks(of: range)
     guard blocks.count <= Self.dirtyPatchesMaximum, coding.stripeBytes <= StripeIndex.patchedBytesMaximum
     else { return false }
     guard case .chunks(let stripe) = source(of: index) else {

@@ -111,7 +111,7 @@ struct TotalsTests {
           let before = try await Self.steps(of: tables)
           _ = try await (Self.kept(by: queries), queries.uploads(), queries.lastChange())
           _ = try await queries.sampleOfStripes(places: 2, stripesEach: 4)
-          _ = try await queries.patchedStripe(after: nil, unchangedSince: Timestamp(nanoseconds: .max))
+          _ = try await queries.patchedStripe(after: nil, ignoring: 0...0)
           let ahead = try await queries.stripeCount(after: .start)
           let after = try await Self.steps(of: tables)
           return (after - before, ahead)

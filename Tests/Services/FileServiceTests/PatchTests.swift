@@ -61,9 +61,7 @@ struct PatchTests {
 
   @Test func `a merge changes neither the times nor the generation, and frees the patches`() async throws {
     let fixture = try FileServiceFixture(stripeBytes: Self.stripeBytes)
-    try await fixture.withService {
-      $0.mergeDelay = .zero
-    } _: { service in
+    try await fixture.withService { service in
       let files = service.connect(as: Self.client)
       try await files.write(ByteBuffer(Self.bytes(100_000, 1)), as: "file")
       let inode = try await files.lookUp(ByteBuffer("file"), in: .root, as: .root).inode
@@ -78,6 +76,32 @@ struct PatchTests {
       #expect(try await service.inode(inode).attributes == before)
       #expect(fixture.chunkFiles() == 3)
       #expect(try await files.content(of: "file")[50_000] == 2)
+    }
+  }
+
+  @Test func `old patches are merged while their file is written, and a small read passes no others`()
+    async throws
+  {
+    try await FileServiceFixture(stripeBytes: Self.stripeBytes).withService { service in
+      let files = service.connect(as: Self.client)
+      var expected = Self.bytes(Self.stripeBytes + 100_000, 1)
+      try await files.write(ByteBuffer(expected), as: "file")
+      let inode = try await files.lookUp(ByteBuffer("file"), in: .root, as: .root).inode
+      let handle = try await files.open(inode, .write, as: .root).handle
+      for offset in stride(from: 0, to: 100_000, by: 10_000) {
+        try await files.write(ByteBuffer([2]), to: handle, at: UInt64(offset))
+        expected[offset] = 2
+      }
+      try await files.flush(handle)
+      await service.checkpoint()
+      #expect(service.openFile(inode)?.withBuffer { $0.layers(of: 0, in: 0..<4096)?.count } == 2)
+      let version = service.newVersion(after: 0)
+      try await files.write(ByteBuffer([3]), to: handle, at: UInt64(Self.stripeBytes))
+      expected[Self.stripeBytes] = 3
+      try await service.mergePatches(before: version)
+      #expect(try await service.stripes(of: inode, from: 0).filter(\.isPatch).map(\.base) == [1])
+      let isEqual = try await files.content(of: "file") == ByteBuffer(expected)
+      #expect(isEqual)
     }
   }
 }

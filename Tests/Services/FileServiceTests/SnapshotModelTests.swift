@@ -270,8 +270,8 @@ struct SnapshotModelTests {
     for seed in 0..<UInt64(TestLength.isLong ? 20 : 1) {
       let fixture = try FileServiceFixture(stripeBytes: SnapshotRun.stripeBytes + 2, disks: 4, kind)
       func configure(_ configuration: inout FileService.Configuration) {
-        (configuration.deletedFilesKept, configuration.mergeDelay, configuration.scrub.orphanAge) = (
-          .zero, .zero, .zero
+        (configuration.deletedFilesKept, configuration.scrub.orphanAge) = (
+          .zero, .zero
         )
         (configuration.scrub.bytesPerSecond, configuration.scrub.stripesPerSecond) = (1 << 40, 1_000_000)
         configuration.cachedBytesMaximum = seed.isMultiple(of: 2) ? 0 : 1 << 20

@@ -1,11 +1,11 @@
 public import Core
 public import Database
-public import Runtime
+import Runtime
 
 /// Queries to the stripes of files and of snapshots.
 extension NamespaceQueries {
-  /// A query returns about this many patches, and the rest of those that the last stripe has.
-  private static let patchesPerQuery = 256
+  /// A query returns about this many patches, and the rest of those that the last stripe has. A random read needs no others.
+  private static let patchesPerQuery = 16
 
   // MARK: One file
 
@@ -189,19 +189,20 @@ extension NamespaceQueries {
     return listed
   }
 
-  /// Returns the next stripe with patches whose file has a name, and has not changed since a time.
-  public func patchedStripe(after last: StripeID?, unchangedSince time: Timestamp) async throws(DatabaseError)
+  /// Returns the next stripe whose file has a name, and which has a patch with another version than these.
+  public func patchedStripe(after last: StripeID?, ignoring versions: ClosedRange<UInt64>)
+    async throws(DatabaseError)
     -> StripeID?
   {
     try await tables.first(
       """
       SELECT s.inode, s.stripe FROM stripes s CROSS JOIN inodes i
       WHERE s.stripe / 4503599627370496 > 0 AND (s.inode, s.stripe) >= (?1, ?2)
-        AND i.inode = s.inode AND i.links > 0 AND i.changed_ns <= ?3
+        AND s.version NOT BETWEEN ?3 AND ?4 AND i.inode = s.inode AND i.links > 0
       ORDER BY s.inode, s.stripe LIMIT 1
       """, last?.inode ?? InodeNumber(0),
       Int64(last.map { StripeIndex.patches(of: $0.index).upperBound } ?? 0),
-      time.nanoseconds
+      Int64(clamping: versions.lowerBound), Int64(clamping: versions.upperBound)
     ) { row throws(DatabaseError) in
       StripeID(inode: try row.take(), index: StripeIndex.base(of: UInt64(try row.take(Int64.self))))
     }

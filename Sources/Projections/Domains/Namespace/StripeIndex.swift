@@ -20,6 +20,11 @@ public enum StripeIndex {
     patches(of: stripe).lowerBound + UInt64(block)
   }
 
+  /// The blocks that some bytes of a stripe touch. There is at least one byte.
+  public static func blocks(of bytes: Range<Int>) -> ClosedRange<Int> {
+    bytes.lowerBound / blockBytes...(bytes.upperBound - 1) / blockBytes
+  }
+
   /// A range with one index. Events and requests may have any number.
   public static func range(of index: UInt64) -> Range<UInt64> { index..<min(index, .max - 1) + 1 }
 
