@@ -102,7 +102,10 @@ public struct Scrubber: Sendable {
       if cursor.began > 0 {
         service.scrub.recallSuccess(at: Timestamp(seconds: cursor.began / 1000, nanoseconds: 0))
       }
-      guard unlisted != nil || .milliseconds(time.wall.milliseconds - cursor.began) >= policy.interval else {
+      // The chunks of a new file system have only just been written.
+      let last =
+        cursor.began > 0 ? cursor.began : try await service.inode(.root).attributes.created.milliseconds
+      guard unlisted != nil || .milliseconds(time.wall.milliseconds - last) >= policy.interval else {
         return
       }
       cursor.began = time.wall.milliseconds

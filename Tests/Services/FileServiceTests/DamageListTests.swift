@@ -4,6 +4,7 @@ import Damage
 import Disk
 import FileInterface
 import Foundation
+import Log
 import Namespace
 import Runtime
 import Testing
@@ -80,6 +81,7 @@ import Testing
     try await fixture.withService { service in
       try await service.connect(as: Self.client).write(Self.content, as: "file")
       try await Scrubber(service).deepPassIfDue()
+      #expect(service.scrub.status.lastSuccess == nil, "a new file system is not due")
       try flip(fixture.chunkPaths()[0])
       let gone = (0..<UInt64(DamageList.entriesMaximum)).map {
         DamageList.Place.stripe(origin: Self.client, index: $0, version: 1)
