@@ -16,6 +16,9 @@ public struct PlacementPolicy: Hashable, Sendable {
 /// Each disk has a share of the chunks in proportion to its free space, but at most one chunk of a stripe. What a disk is
 /// owed after each stripe is its credit, and those with the highest credits are next: so after any number of stripes
 /// each has its share, give or take one chunk.
+///
+/// With many disks, that would give nearly every stripe a list of disks of its own, and the health goes through all lists. So there a
+/// stripe takes neighbours in a ring of the disks, as far as these are within a few chunks of their shares.
 public struct PlacementStrategy: Sendable {
   public internal(set) var policy: PlacementPolicy
   private var credits: [DiskNumber: Double] = [:]
@@ -50,7 +53,8 @@ public struct PlacementStrategy: Sendable {
     guard !eligible.isEmpty, places > 0 || chunks == 0 else { throw .noDisks }
     if places < chunks { throw .tooFewDisks(needed: chunks, available: places) }
     return attempt == 0
-      ? takeCredits(chunks, of: eligible, choose) : choose(from: ordered(eligible, attempt: attempt))
+      ? takeCredits(chunks, of: eligible, in: stripe.disks.isEmpty ? domains : nil, choose)
+      : choose(from: ordered(eligible, attempt: attempt))
   }
 
   /// The disks by free space, by usage or by id, and then the other way round.
@@ -67,21 +71,30 @@ public struct PlacementStrategy: Sendable {
   }
 
   /// The disks with the highest credits, of which each pays for its chunk.
+  ///
+  /// - Parameter domains: nil unless the chunks are a whole stripe.
   private mutating func takeCredits(
-    _ chunks: Int, of disks: [DiskInfo], _ choose: ([DiskNumber]) -> [DiskNumber]
+    _ chunks: Int, of disks: [DiskInfo], in domains: FailureDomains?, _ choose: ([DiskNumber]) -> [DiskNumber]
   ) -> [DiskNumber] {
-    let weights = disks.map { policy.prefersMoreSpace ? Double($0.availableBytes) : 1 }
-    for (disk, share) in zip(disks, Self.shares(chunks, of: weights)) {
-      let credit = credits[disk.number, default: 0]
-      credits[disk.number] = min(max(credit, -Self.creditMaximum), Self.creditMaximum) + share
+    let usesRing = disks.count >= Self.ringDisksMinimum
+    // A share that the domains do not allow would take its disk out of the ring forever.
+    let groups = (usesRing ? domains?.groups(of: disks, withEqualPartsOf: chunks) : nil) ?? [disks]
+    for group in groups {
+      let weights = group.map { policy.prefersMoreSpace ? Double($0.availableBytes) : 1 }
+      for (disk, share) in zip(group, Self.shares(chunks / groups.count, of: weights)) {
+        let credit = credits[disk.number, default: 0]
+        credits[disk.number] = min(max(credit, -Self.creditMaximum), Self.creditMaximum) + share
+      }
     }
     let byCredit = disks.sorted { left, right in
       let (first, second) = (credits[left.number] ?? 0, credits[right.number] ?? 0)
       if abs(first - second) > Self.equalCredits { return first > second }
       if left.availableBytes != right.availableBytes { return left.availableBytes > right.availableBytes }
       return left.id < right.id
-    }
-    let chosen = choose(byCredit.map(\.number))
+    }.map(\.number)
+    let chosen =
+      usesRing
+      ? choose(inRing(byCredit)).sorted { Self.position(of: $0) < Self.position(of: $1) } : choose(byCredit)
     for disk in chosen { credits[disk, default: 0] -= 1 }
     // Readers need the data chunks: without the rotation they would all be on the same disks. The golden ratio spreads
     // it evenly, whatever the rhythm of the credits.
@@ -89,6 +102,23 @@ public struct PlacementStrategy: Sendable {
     placements &+= 1
     return Array(chosen[first...] + chosen[..<first])
   }
+
+  /// Puts the disks that are near their shares into the order of the ring, from the disk with the highest credit on.
+  private func inRing(_ byCredit: [DiskNumber]) -> [DiskNumber] {
+    let start = Self.position(of: byCredit[0])
+    let first = byCredit.count { credits[$0, default: 0] > Self.toleratedCredit }
+    let end = byCredit.count { credits[$0, default: 0] >= -Self.toleratedCredit }
+    var order = byCredit
+    order[first..<end].sort { Self.position(of: $0) &- start < Self.position(of: $1) &- start }
+    return order
+  }
+
+  /// The disks of a node have consecutive numbers, which the golden ratio spreads over the ring.
+  private static func position(of disk: DiskNumber) -> UInt32 { disk.rawValue &* 0x9e37_79b9 }
+
+  /// Fewer disks have at most 5,040 orders.
+  private static let ringDisksMinimum = 8
+  private static let toleratedCredit = 4.0
 
   /// Failure domains can keep a disk from its share forever. Without a limit, a new disk would have to make up for that.
   private static let creditMaximum = 16.0

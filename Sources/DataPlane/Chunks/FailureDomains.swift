@@ -55,6 +55,13 @@ struct FailureDomains: Sendable {
     level == .disk ? disks.map { [$0] } : Array(Dictionary(grouping: disks) { domains[$0.number] }.values)
   }
 
+  /// Returns the groups if `choose` gives each the same number of chunks, whatever their space.
+  func groups(of disks: [DiskInfo], withEqualPartsOf chunks: Int) -> [[DiskInfo]]? {
+    let groups = groups(of: disks)
+    return chunks.isMultiple(of: groups.count) && groups.allSatisfy { $0.count >= chunks / groups.count }
+      ? groups : nil
+  }
+
   /// Returns the number of chunks in the domain of a disk.
   func count(_ chunks: [DiskNumber], near disk: DiskNumber) -> Int {
     domains[disk].map { domain in chunks.count { domains[$0] == domain } } ?? 0

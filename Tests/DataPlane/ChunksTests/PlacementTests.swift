@@ -6,12 +6,14 @@ import Testing
 /// Placement over disks.
 struct PlacementTests {
   /// Disks with some free space of 1000 bytes each.
-  private static func disks(_ free: [UInt64], minFree: UInt64 = 0) throws -> [DiskInfo] {
+  private static func disks(_ free: [UInt64], minFree: UInt64 = 0, nodes: Int = 0) throws -> [DiskInfo] {
     var monitor = try DiskMonitor(
       free.indices.map {
-        DiskConfiguration(
+        var disk = DiskConfiguration(
           number: DiskNumber(UInt32($0 + 1)), id: "disk\($0 + 1)", path: FilePath("/\($0)"),
           minFreeBytes: minFree)
+        if nodes > 0 { disk.site = DiskSite(node: "\($0 * nodes / free.count)") }
+        return disk
       })
     for (index, free) in free.enumerated() {
       _ = monitor.checkSucceeded(
@@ -93,5 +95,19 @@ struct PlacementTests {
     }
     // Data chunks, which are read more often than parity, are on all disks.
     #expect(first.count == free.count)
+  }
+
+  @Test(arguments: [0, 3, 4])
+  func `the sets of 24 disks do not grow with the stripes, and each disk has its share`(nodes: Int) throws {
+    var strategy = PlacementStrategy()
+    let disks = try Self.disks((0..<UInt64(24)).map { 500 + $0 * 7919 % 401 }, nodes: nodes)
+    let placements = try (0..<2000).map { _ in Set(try strategy.place(chunks: 6, on: disks, stripe: ([], 2)))
+    }
+    #expect(Set(placements).count < 400)
+    let total = Double(disks.reduce(0) { $0 + $1.availableBytes })
+    for disk in disks {
+      let share = Double(placements.count { $0.contains(disk.number) }) / 12_000
+      #expect(abs(share * total / Double(disk.availableBytes) - 1) < 0.1, "\(disk.id)")
+    }
   }
 }
