@@ -1,5 +1,6 @@
 import CommandLine
 import Disk
+package import Etcd
 import Glibc
 package import LibP2P
 package import Lifecycle
@@ -8,11 +9,12 @@ import Runtime
 
 /// Replaces the process of a node by a new one with the same id and arguments. That is how a leader steps down.
 ///
-/// All descriptors are closed, so clients see their connections end and the new image takes the locks again. Only etcd and
+/// All descriptors are closed, so clients see their connections end and the new image takes the locks again. Only child processes and
 /// the sockets of the service manager go on.
 package final class ProcessRestart: Sendable {
   private struct State {
     var etcd: EtcdKeeper?
+    var children: [@Sendable () -> [TiedProcess]] = []
     var successor: PeerID?
     var handicap: UInt32 = 0
   }
@@ -24,7 +26,7 @@ package final class ProcessRestart: Sendable {
   private let context: NodeContext
   private let inheritance: @Sendable () -> String?
   /// Resolved at the start. Through /proc/self/exe the process would get the name "exe".
-  private let program: String?
+  package let program: String?
   private let state = LockedValue(State())
 
   /// - Parameter inheritance: returns an entry for the environment of the new image.
@@ -37,6 +39,10 @@ package final class ProcessRestart: Sendable {
   }
 
   package func keep(_ etcd: EtcdKeeper) { state.withLock { $0.etcd = etcd } }
+
+  package func keep(children: @escaping @Sendable () -> [TiedProcess]) {
+    state.withLock { $0.children.append(children) }
+  }
 
   /// The node to which the leadership is being transferred.
   package var successor: PeerID? { state.withLock { $0.successor } }
@@ -98,6 +104,7 @@ package final class ProcessRestart: Sendable {
     // The new image would be a single node without data.
     endIfDeleted()
     state.withLock { $0.etcd }?.prepareForExec()
+    for child in state.withLock({ $0.children }).flatMap({ $0() }) { child.keepAcrossExec() }
     // The new image inherits the mask of this thread. A signal that arrives meanwhile has to stay pending until it is read.
     var signals = sigset_t()
     sigemptyset(&signals)

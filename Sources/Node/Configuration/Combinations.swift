@@ -33,15 +33,17 @@ extension NodeConfiguration {
   }
 
   private var conflictsInCluster: [String] {
-    [
-      (
-        "sync.blobs.store: disk", sync.isEnabled && sync.blobs.store == .disk,
-        "the next leader would not find the files; leave it unset, and they move into the cluster"
-      ),
-      (
-        "files.mounts", !files.mounts.isEmpty,
-        "such a mount would end with a failover; run `varve mount` with the addresses of the nodes instead"
-      ),
-    ].compactMap { key, isSet, reason in isSet ? "\(key) cannot be set in a cluster: \(reason)" : nil }
+    var conflicts: [String] = []
+    if sync.isEnabled && sync.blobs.store == .disk {
+      conflicts.append(
+        "sync.blobs.store: disk cannot be set in a cluster: the next leader would not find the files; leave it unset, and they move into the cluster"
+      )
+    }
+    if !files.mounts.isEmpty && addressForMounts == nil {
+      conflicts.append(
+        "files.mounts cannot be set in a cluster without files.disks and a fixed port in files.listen: the mounts reach the leader through that port"
+      )
+    }
+    return conflicts
   }
 }

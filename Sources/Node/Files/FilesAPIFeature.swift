@@ -83,12 +83,18 @@ struct MountsFeature: NodeFeature {
   }
 
   private let directories: [String]
+  private let processes: MountProcesses?
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     directories = configuration.files.mounts
+    processes = try MountProcesses(configuration, context)
   }
 
   func start(_ scope: FeatureScope) async throws {
+    var listener = ListenerStatus("files")
+    listener.directories = directories
+    scope.provide(listener)
+    if let processes { return try await processes.start(scope) }
     let service = try await scope.need(FilesFeature.self).service
     for directory in directories {
       let client = service.connect(as: UUID.random(), defersCreations: true)
@@ -105,8 +111,5 @@ struct MountsFeature: NodeFeature {
       let mount = try await Mount(at: directory, of: client, on: scope.loops, logger: scope.logger)
       scope.onStop { _ in await mount.unmount() }
     }
-    var listener = ListenerStatus("files")
-    listener.directories = directories
-    scope.provide(listener)
   }
 }

@@ -49,7 +49,8 @@ public struct EtcdProgram: Hashable, Sendable {
   public init(at configured: String?) throws(EtcdServerError) {
     let candidates = configured.map { [$0] } ?? Self.searchPath.split(separator: ":").map { "\($0)/etcd" }
     guard let path = candidates.first(where: Self.isExecutable) else { throw .notInstalled(path: configured) }
-    let line = try Self.firstLine(of: path, "--version")
+    let line: String
+    do { line = try Self.firstLine(of: path, "--version") } catch { throw .system(error) }
     guard line.hasPrefix(Self.versionPrefix),
       let version = EtcdVersion(line.dropFirst(Self.versionPrefix.count)),
       version.isSupported
@@ -67,13 +68,14 @@ public struct EtcdProgram: Hashable, Sendable {
     return stat(path, &status) == 0 && status.st_mode & S_IFMT == S_IFREG && access(path, X_OK) == 0
   }
 
-  private static func firstLine(of path: String, _ argument: String) throws(EtcdServerError) -> String {
-    let (ours, theirs) = try socketPair()
+  private static func firstLine(of path: String, _ argument: String) throws(SystemError) -> String {
+    let (ours, theirs) = try TiedProcess.socketPair()
     defer { close(ours) }
     let process: pid_t
     do {
       defer { close(theirs) }
-      process = try spawn([path, argument], input: theirs, output: theirs)
+      process = try TiedProcess.spawn(
+        [path, argument], environment: environment, streams: [theirs, theirs, theirs])
     }
     defer {
       kill(process, SIGKILL)
@@ -84,50 +86,14 @@ public struct EtcdProgram: Hashable, Sendable {
     var bytes = [UInt8](repeating: 0, count: 200)
     var count: Int
     repeat { count = recv(ours, &bytes, bytes.count, Int32(MSG_WAITALL)) } while count < 0 && errno == EINTR
-    guard count >= 0 else { throw .system(.last("recv")) }
+    guard count >= 0 else { throw .last("recv") }
     return String(decoding: bytes[..<count].prefix { $0 != UInt8(ascii: "\n") }, as: UTF8.self)
   }
 
-  static func socketPair() throws(EtcdServerError) -> (Int32, Int32) {
-    var ends: [Int32] = [-1, -1]
-    guard socketpair(AF_UNIX, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0, &ends) == 0 else {
-      throw .system(.last("socketpair"))
-    }
-    return (ends[0], ends[1])
-  }
-
-  /// Starts a command with `output` as its standard output and standard error.
-  static func spawn(_ command: [String], input: Int32, output: Int32) throws(EtcdServerError) -> pid_t {
-    var actions = posix_spawn_file_actions_t()
-    posix_spawn_file_actions_init(&actions)
-    defer { posix_spawn_file_actions_destroy(&actions) }
-    for (number, descriptor) in [input, output, output].enumerated() {
-      posix_spawn_file_actions_adddup2(&actions, descriptor, Int32(number))
-    }
-
-    // The node's threads block SIGTERM, which etcd must not inherit. In a process group of its own, etcd does not get the
-    // terminal's Ctrl-C, and stays available while the node shuts down.
-    var attributes = posix_spawnattr_t()
-    posix_spawnattr_init(&attributes)
-    defer { posix_spawnattr_destroy(&attributes) }
-    var signals = sigset_t()
-    sigemptyset(&signals)
-    posix_spawnattr_setsigmask(&attributes, &signals)
-    sigfillset(&signals)
-    posix_spawnattr_setsigdefault(&attributes, &signals)
-    posix_spawnattr_setflags(
-      &attributes, Int16(POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF | POSIX_SPAWN_SETPGROUP))
-
-    // etcd takes settings from ETCD_* and sends its peers' traffic to HTTPS_PROXY, so it does not get the node's environment.
-    // Without a traceback, the reason for a panic is the last line of its output.
-    // One core is plenty for our few keys, and with more, Go wakes a second thread for each heartbeat.
-    let environment = ["PATH=\(searchPath)", "GOTRACEBACK=none", "GOMAXPROCS=1"] + architectureVariables
-    let arguments = command.map { strdup($0) }
-    let variables = environment.map { strdup($0) }
-    defer { for text in arguments + variables { free(text) } }
-    var process: pid_t = 0
-    let error = posix_spawn(&process, command[0], &actions, &attributes, arguments + [nil], variables + [nil])
-    guard error == 0 else { throw .system(SystemError(code: error, operation: "posix_spawn")) }
-    return process
+  /// etcd takes settings from ETCD_* and sends its peers' traffic to HTTPS_PROXY, so it does not get the node's environment.
+  /// Without a traceback, the reason for a panic is the last line of its output.
+  /// One core is plenty for our few keys, and with more, Go wakes a second thread for each heartbeat.
+  static var environment: [String] {
+    ["PATH=\(searchPath)", "GOTRACEBACK=none", "GOMAXPROCS=1"] + architectureVariables
   }
 }

@@ -19,7 +19,7 @@ public final class EtcdServer: Sendable {
   }
 
   private struct State {
-    var process: EtcdProcess?
+    var process: TiedProcess?
     var task: Task<Void, Never>?
     var status = Status()
     var isKeptAcrossExec = false
@@ -96,7 +96,8 @@ public final class EtcdServer: Sendable {
 
   /// Returns true if an inherited child runs with the present settings. Any other inherited child is killed.
   private func adopt() async throws(EtcdServerError) -> Bool {
-    guard let process = try await onPool(EtcdProcess.inherited) else { return false }
+    let inherited = try await withProcesses { () throws(SystemError) in try TiedProcess.inherited(.etcd) }
+    guard let process = inherited else { return false }
     do throws(EtcdServerError) {
       let isCurrent = try await onPool { [settings] () throws(EtcdServerError) in
         let version = try EtcdProgram(at: settings.program).version
@@ -118,8 +119,8 @@ public final class EtcdServer: Sendable {
   private func launch() async throws(EtcdServerError) {
     // etcd locks its files, so a new one waits or fails for as long as a killed one has not ended.
     let output = settings.outputFile
-    let orphans = try await onPool { () throws(EtcdServerError) in
-      try EtcdProcess.killOrphans(writingTo: output)
+    let orphans = try await withProcesses { () throws(SystemError) in
+      try TiedProcess.killOrphans(writingTo: output)
     }
     for id in orphans {
       logger.warning("killed the etcd of an earlier process", ["pid": .int(id)])
@@ -131,11 +132,14 @@ public final class EtcdServer: Sendable {
     guard hasData || !state.withLock({ $0.hadData }),
       let cluster = settings.clusterArguments(hasData: hasData)
     else { throw .dataMissing(settings.directory) }
-    try await onPool { [self] () throws(EtcdServerError) in
-      // The program is checked at every start, since its package may have been upgraded.
-      let program = try EtcdProgram(at: settings.program)
-      let process = try EtcdProcess.start(
-        [program.path] + settings.arguments(for: program.version) + cluster, output: output)
+    // The program is checked at every start, since its package may have been upgraded.
+    let program = try await onPool { [settings] () throws(EtcdServerError) in
+      try EtcdProgram(at: settings.program)
+    }
+    try await withProcesses { [self] () throws(SystemError) in
+      let process = try TiedProcess.start(
+        [program.path] + settings.arguments(for: program.version) + cluster, as: .etcd,
+        environment: EtcdProgram.environment, output: output.string)
       setProcess(process)
       logger.info("etcd started", ["pid": .int(process.id), "version": .describing(program.version)])
     }
@@ -174,7 +178,7 @@ public final class EtcdServer: Sendable {
   }
 
   /// Returns when the process has ended.
-  private func watch(_ process: EtcdProcess) async throws(CancellationError) {
+  private func watch(_ process: TiedProcess) async throws(CancellationError) {
     let warnings = LogThrottle(every: .seconds(60))
     while true {
       do {
@@ -197,7 +201,7 @@ public final class EtcdServer: Sendable {
     }
   }
 
-  private func setProcess(_ process: EtcdProcess) {
+  private func setProcess(_ process: TiedProcess) {
     state.withLock { state in
       state.process = process
       state.status.processID = process.id
@@ -205,7 +209,7 @@ public final class EtcdServer: Sendable {
     }
   }
 
-  private func takeProcess() -> EtcdProcess? {
+  private func takeProcess() -> TiedProcess? {
     state.withLock { state in
       state.status.processID = nil
       return state.process.take()
@@ -255,6 +259,14 @@ public final class EtcdServer: Sendable {
     _ work: @escaping @Sendable () throws(EtcdServerError) -> Output
   ) async throws(EtcdServerError) -> Output {
     try await loop.pool.perform(whenFull: .wait, refusal: EtcdServerError.notRun, work)
+  }
+
+  private func withProcesses<Output: Sendable>(
+    _ work: @escaping @Sendable () throws(SystemError) -> Output
+  ) async throws(EtcdServerError) -> Output {
+    try await onPool { () throws(EtcdServerError) in
+      do throws(SystemError) { return try work() } catch { throw .system(error) }
+    }
   }
 
   private func withFiles<Output: Sendable>(

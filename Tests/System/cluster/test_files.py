@@ -24,7 +24,7 @@ from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, read, wri
 from ..files.packs import tear_chunk
 from ..files.test_small_files import COMMITS, UNPACKED, cost, state, unpack, unpacking_elsewhere
 from ..harness import PATIENCE, ROOT, Process, free_port, run, wait
-from ..harness.cluster import Cluster, signal_with_etcd
+from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
 from ..harness.disks import cut_power
 from ..harness.web import WITHOUT_PROXIES
 from ..mount.programs import PROGRAMS
@@ -360,17 +360,30 @@ def test_a_recovered_cluster_reads_files_whose_merge_or_append_its_log_lacks(fol
 
 
 @with_mounts
-def test_node_that_has_crashed_founds_a_cluster_but_not_with_its_own_mount(folder):
-    settings = {"files.parity_chunks": 1, "files.checkpoint_interval": "1h", "files.mounts": ["own"]}
-    with FilesCluster(folder, 1, settings, fails_over=True) as cluster:
-        [node] = cluster.nodes
-        (node.folder / "own").mkdir()
+def test_node_that_has_crashed_founds_a_cluster_and_its_own_mount_outlasts_failovers(folder):
+    with FilesCluster(folder, 3, {"files.parity_chunks": 1, "files.checkpoint_interval": "1h"}, fails_over=True) as cluster:
+        node = cluster.nodes[0]
+        node.settings["files.mounts"], own = ["own"], node.folder / "own"
+        own.mkdir()
         write(node.start().folder / "own/file", "unsynced")
         node.kill()
-        init = ["cluster", "init", "lake", "--advertise", node.address]
-        assert "run `varve mount`" in node.run(*init, *node.arguments(), code=BAD_CONFIGURATION).stderr
-        del node.settings["files.mounts"]
-        assert cluster.start().retrieve("/file") == b"unsynced"
+        cluster.start().wait_for_disks()
+        assert wait("the mount", lambda: read(own / "file"), ignoring=OSError) == b"unsynced"
+
+        def other_leader():
+            node.run("cluster", "transfer", cluster.nodes[1].name, code=None)
+            cluster.settle()
+            return (leader := cluster.leader()) is not node and leader
+
+        with unpacking_elsewhere(own / "open", folder):
+            wait("another leader", other_leader).kill()
+        assert state(own / "open") == UNPACKED
+        [child] = [child for child in etcd_of(node) if bytes(own) in read(f"/proc/{child}/cmdline")]
+        os.kill(child, signal.SIGKILL)
+        node.wait_for_lines("mount ended")
+        assert wait("another mount", lambda: read(own / "file"), ignoring=OSError) == b"unsynced"
+        node.stop()
+        assert os.listdir(own) == []
 
 
 class Blobs(SyncClient):

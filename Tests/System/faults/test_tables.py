@@ -202,7 +202,7 @@ def test_a_capturing_node_is_ready_with_all_tables(folder):
 
 
 def test_no_migration_leads_to_a_refused_combination(folder):
-    node = FilesNode.with_disks(folder, 3, {"event_log.kafka.brokers": "127.0.0.1:1", "files.mounts": ["."]})
+    node = FilesNode.with_disks(folder, 3, {"event_log.kafka.brokers": "127.0.0.1:1", "files.mounts": ["."], "files.listen": []})
     node.run("log", "topic", "create", "files")
     assert "files.mounts cannot be set" in node.command("log", "migrate", "to-kafka", code=BAD_CONFIGURATION).stderr
 

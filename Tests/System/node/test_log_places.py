@@ -302,6 +302,7 @@ def test_the_documented_combinations_are_refused_with_their_reasons(folder):
         "sync.trial_accounts": True,
         "files.disks": {"a": {"path": "a"}},
         "files.mounts": ["."],
+        "files.listen": [],
     }
     bootstrap = {"bootstrap.secret": "s" * 32, "node": "n1", "bootstrap.nodes": {"n1": "127.0.0.1", "n2": "127.0.0.2"}}
     refusals = ""
