@@ -101,7 +101,7 @@ bench-cluster: ## measure failover and durable writes of three nodes beside one;
 bench-console: ## measure the console in a browser; ARGUMENTS='--topics 1000 --seconds 5' shortens it
 	@scripts/bench bench-console $(ARGUMENTS)
 
-bench-files: ## measure a mounted file system beside ext4, libfuse and SeaweedFS; ARGUMENTS='--short write' selects a row
+bench-files: ## measure a mounted file system beside ext4, libfuse and its peers; ARGUMENTS='--short write' selects a row
 	@scripts/bench bench-files $(ARGUMENTS)
 
 bench-kafka: ## measure the Kafka port beside the log itself and another broker

@@ -1,13 +1,14 @@
-"""Measures a mounted file system beside the disk itself, libfuse's passthrough example and SeaweedFS's `weed mount`.
+"""Measures a mounted file system beside the disk itself, libfuse's passthrough example, SeaweedFS, MooseFS and GlusterFS.
 
 `make bench-files` runs it; docs/operating/performance.md says what each row measures. The load comes from files.c.
 Needs root, or write access to /dev/fuse. JuiceFS has no official package: mount it, and add --mount juicefs=DIRECTORY.
 """
 
 import argparse
+import contextlib
+import mmap
 import os
 import pathlib
-import re
 import resource
 import shutil
 import signal
@@ -16,8 +17,11 @@ import subprocess
 import sys
 import tempfile
 import time
+import unittest.mock
 
-from System.harness import Process, free_port, is_listening, wait
+from System.cluster.files import FilesCluster
+from System.files.test_small_files import COMMITS
+from System.harness import VARVE, Process, free_port, is_listening, wait
 
 HERE = pathlib.Path(__file__).parent
 
@@ -26,7 +30,7 @@ MIB = 1 << 20
 WRITERS = 32
 DISKS = 6
 STAT_FILES = 1000
-RANDOM_CALLS = 1000
+DIRECTORY_FILES = 1000
 # No further turn begins after these.
 ROW_SECONDS = 20
 
@@ -42,19 +46,16 @@ ROWS = {
     "memory": f"resident memory of the server's processes with {WRITERS} writers",
     "million": "listing 1,000,000 empty files, and a snapshot of them; only when it is named",
     "repair": "rebuilding a disk with a chunk of each of 100,000 small files; only for Varve, and when it is named",
+    "counts": "the commits and syncs of untar, the rounds of syncs of poke, and the copies of read; only for Varve",
+    "growth": "memory and start with 2,000,000 files, against 200,000; only for a single node, and when it is named",
 }
-NAMED_ROWS = ("space", "million", "repair")
+NAMED_ROWS = ("space", "million", "repair", "growth")
 
-# The figures whose ratio is printed, each with its peer.
-RATIOS = [
-    ("write", "ext4"),
-    ("read", "passthrough"),
-    *((name, peer) for peer in ("weed", "juicefs") for name in ("create", "list", "delete")),
-    ("untar", "weed"),
-    ("poke", "ext4"),
-    ("peek", "weed"),
-    ("stat", "passthrough"),
-]
+# The lines of which Varve's figure is printed as a multiple of each peer's.
+RATIOS = ["write", "read", "read CPU", "create", "list", "delete", "untar", "untar CPU", "poke", "peek", "stat"]
+OURS = ("varve", "cluster")
+# Installing these starts services, so they are measured only where an operator has done so.
+PROGRAMS = {"moosefs": "mfsmaster", "gluster": "glusterd"}
 
 
 def fail(text):
@@ -69,7 +70,7 @@ class Mount:
 
     def __init__(self, name, directory, backing, maximum=None):
         self.name, self.directory, self.backing, self.maximum = name, str(directory), backing, maximum
-        self.processes = []
+        self.processes, self.cluster, self.stop_signal = [], None, signal.SIGTERM
 
     def start(self, what, arguments, is_ready):
         process = Process(arguments, pathlib.Path(self.directory).with_name(f"{what}.log"))
@@ -87,24 +88,30 @@ class Mount:
     def is_mounted(self):
         return os.path.ismount(self.directory)
 
-    def resident_bytes(self):
-        return sum(
-            int(re.search(r"VmRSS:\s+(\d+)", pathlib.Path(f"/proc/{process.pid}/status").read_text())[1]) * 1024
-            for process in self.processes
-        )
+    def family(self):
+        """The fields of /proc/PID/stat after the name, for its processes and their descendants, by their IDs."""
+        table, found = {}, [process.pid for process in self.processes]
+        for path in pathlib.Path("/proc").glob("[0-9]*/stat"):
+            with contextlib.suppress(OSError):
+                table[int(path.parent.name)] = path.read_text().rpartition(")")[2].split()
+        for parent in found:
+            found += [child for child, fields in table.items() if int(fields[1]) == parent]
+        return {process: table[process] for process in found}
 
-    def stored_bytes(self):
-        """The bytes of the pages that its processes have dirtied."""
-        return sum(
-            int(re.search(r"^write_bytes: (\d+)", pathlib.Path(f"/proc/{process.pid}/io").read_text(), re.M)[1])
-            for process in self.processes
-        )
+    def resident_bytes(self):
+        return sum(int(fields[21]) for fields in self.family().values()) * mmap.PAGESIZE
+
+    def cpu_seconds(self):
+        """The CPU time of its processes, and of the commands that the benchmark has run."""
+        # This is the clock of clock_getcpuclockid(3).
+        servers = sum(time.clock_gettime(~process << 3 | 2) for process in self.family())
+        return servers + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
     def stop(self):
         if self.processes and self.is_mounted():
             subprocess.run(["umount", "--lazy", self.directory], check=True)
         for process in reversed(self.processes):
-            process.send_signal(signal.SIGTERM)
+            process.send_signal(self.stop_signal)
             try:
                 process.wait(20)
             except subprocess.TimeoutExpired:
@@ -197,14 +204,14 @@ def start_varve(options, folder):
     """A node with six directories as its disks, which mounts its file system itself."""
     disks = [folder / f"disk-{number}" for number in range(1, DISKS + 1)]
     for path in [*disks, folder / "mount"]:
-        path.mkdir()
+        path.mkdir(parents=True, exist_ok=True)
     mount = Mount("varve", folder / "mount", [*disks, folder / "data"])
     settings = [f"admin.listen=unix:{folder / 'admin'}", f"files.mounts={[mount.directory]}", "files.listen=[]"]
     settings.append(f"files.disks={ {disk.name: {'path': str(disk)} for disk in disks} }")
     mount.start(
         "varve",
         [
-            options.varve,
+            VARVE,
             "serve",
             "--quiet",
             "--data",
@@ -216,7 +223,38 @@ def start_varve(options, folder):
     return mount
 
 
-PEERS = {"ext4": start_ext4, "passthrough": start_passthrough, "weed": start_weed, "varve": start_varve}
+def start_cluster(options, folder):
+    """Three nodes with two disks each, and `varve mount` with the leader as its first address."""
+    settings = {"files.stripe": "1MiB", "files.checkpoint_interval": "5s", "files.scrub.quick_interval": "1h"}
+    cluster = FilesCluster(folder, settings=settings).start()
+    cluster.wait_for_disks()
+    client = cluster.mount("mount", [cluster.leader(), *cluster.followers()])
+    mount = Mount("cluster", client.path, [node.data / "disks" for node in cluster.nodes], 20_000)
+    mount.processes, mount.cluster, mount.stop_signal = (
+        [*(node.process for node in cluster.nodes), client],
+        cluster,
+        signal.SIGKILL,
+    )
+    return mount
+
+
+def start_isolated(options, folder):
+    mount = Mount(folder.name, folder / "mount", [folder / "data"], 20_000)
+    mount.stop_signal = signal.SIGKILL
+    command = ["unshare", "--net", "--pid", "--kill-child", HERE / "files_peers.sh", folder.name, folder]
+    mount.start(folder.name, command, (folder / "ready").exists)
+    return mount
+
+
+PEERS = {
+    "ext4": start_ext4,
+    "passthrough": start_passthrough,
+    "weed": start_weed,
+    "moosefs": start_isolated,
+    "gluster": start_isolated,
+    "varve": start_varve,
+    "cluster": start_cluster,
+}
 
 
 # Measuring
@@ -228,6 +266,8 @@ class Bench:
         self.load_program = f"{scratch}/files-load"
         subprocess.run(["cc", "-O2", "-o", self.load_program, HERE / "files.c"], check=True)
         self.mounts, self.medians = [], {}
+        self.archive = f"{scratch}/tree.tar"
+        subprocess.run(["tar", "-cf", self.archive, "-C", HERE.parent, *options.tree.split(",")], check=True)
 
     def start(self):
         for name, start in PEERS.items():
@@ -273,21 +313,28 @@ class Bench:
         }
 
     def show_head(self):
-        print(f"{'':26}" + "".join(f"{mount.name:>13}" for mount in self.mounts), flush=True)
+        print(f"{'':30}" + "".join(f"{mount.name:>13}" for mount in self.mounts), flush=True)
 
     def show(self, name, unit, figures):
         """Prints a line of the table. `figures` has one for each mount, by its name."""
         self.medians[name] = figures
         cells = (
             f"{'-':>13}"
-            if figures[mount.name] is None
-            else f"{figures[mount.name]:13,.{0 if figures[mount.name] >= 100 else 1}f}"
+            if figures.get(mount.name) is None
+            else f"{figures[mount.name]:13,.{0 if figures[mount.name] >= 100 else 2}f}"
             for mount in self.mounts
         )
-        print(f"{name + ', ' + unit:26}" + "".join(cells), flush=True)
+        print(f"{name + ', ' + unit:30}" + "".join(cells), flush=True)
 
     def sync(self):
         subprocess.run(["sync", "-f", self.scratch], check=True)
+
+    def stored_bytes(self):
+        """The bytes that the device has written. The counts of a process would have a whole folio for each changed byte."""
+        self.sync()
+        device = os.stat(self.scratch).st_dev
+        path = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+        return int(path.read_text().split()[6]) * 512 if path.exists() else float("nan")
 
     def write_file(self, mount):
         """Writes the file. The time includes all that is written to the disk for it, because not every fsync waits for that."""
@@ -306,11 +353,12 @@ class Bench:
         for folder in mount.backing:
             for path in pathlib.Path(folder).rglob("*"):
                 if path.is_file():
-                    with open(path, "rb", 0) as file:
+                    with contextlib.suppress(FileNotFoundError), open(path, "rb", 0) as file:
                         while file.read(MIB):
                             pass
+        before = mount.cpu_seconds()
         [seconds, size] = self.load(mount, "read", "file")
-        return [size / MIB / seconds]
+        return size / MIB / seconds, (mount.cpu_seconds() - before) / size * MIB * 1e6
 
     def prepare_files(self):
         for mount in self.mounts:
@@ -323,10 +371,9 @@ class Bench:
             self.show(name, unit, {mount: values[index] for mount, values in figures.items()})
 
     def poke(self, mount):
-        self.sync()
-        before = mount.stored_bytes()
-        [seconds] = self.load(mount, "poke", "file", RANDOM_CALLS)
-        return RANDOM_CALLS / seconds, (mount.stored_bytes() - before) / RANDOM_CALLS / 4096 if mount.processes else None
+        before = self.stored_bytes()
+        [seconds] = self.load(mount, "poke", "file", self.options.calls)
+        return self.options.calls / seconds, (self.stored_bytes() - before) / self.options.calls / 4096
 
     def measure_poke(self):
         self.prepare_files()
@@ -334,7 +381,7 @@ class Bench:
 
     def peek(self, mount):
         drop_caches(3)
-        return [RANDOM_CALLS / self.load(mount, "peek", "file", RANDOM_CALLS)[0]]
+        return [self.options.calls / self.load(mount, "peek", "file", self.options.calls)[0]]
 
     def measure_peek(self):
         self.prepare_files()
@@ -347,26 +394,30 @@ class Bench:
             return time.monotonic() - began
 
         tree = tempfile.mkdtemp(dir=mount.directory)
-        self.sync()
-        before = busy_seconds()
-        unpacked = timed("tar", "-xf", f"{self.scratch}/tree.tar")
-        busy = busy_seconds() - before
+        stored, before = self.stored_bytes(), mount.cpu_seconds()
+        unpacked = timed("tar", "-xf", self.archive)
+        busy, stored = mount.cpu_seconds() - before, self.stored_bytes() - stored
         count = sum(len(names) for _, _, names in os.walk(tree))
         timed("git", "init", "--quiet")
         drop_caches(2)
         added = timed("git", "add", "--force", ".")
         drop_caches(2)
-        return count / unpacked, busy / count * 1e6, count / added, count / timed("ls", "-lR")
+        return count / unpacked, busy / count * 1e6, stored / count / 1024, count / added, count / timed("ls", "-lR")
 
     def measure_untar(self):
-        subprocess.run(["tar", "-cf", f"{self.scratch}/tree.tar", "-C", HERE.parent, "Sources", "docs"], check=True)
-        lines = [("untar", "files/s"), ("  CPU", "µs a file"), ("git add", "files/s"), ("ls -lR", "files/s")]
+        lines = [
+            ("untar", "files/s"),
+            ("untar CPU", "µs a file"),
+            ("  stored", "KiB a file"),
+            ("git add", "files/s"),
+            ("ls -lR", "files/s"),
+        ]
         self.show_all(lines, self.in_turns(self.untar))
 
     def varve_files(self, mount, *arguments):
         """Runs a command of `varve files` for the node of a mount, and returns its seconds."""
         began = time.monotonic()
-        subprocess.run([self.options.varve, "files", *arguments, "--data", mount.backing[-1]], check=True, capture_output=True)
+        subprocess.run([VARVE, "files", *arguments, "--data", mount.backing[-1]], check=True, capture_output=True)
         return time.monotonic() - began
 
     def repair(self, mount):
@@ -383,7 +434,7 @@ class Bench:
 
     def measure_read(self):
         self.prepare_files()
-        self.show("read", "MiB/s", {name: speed for name, [speed] in self.in_turns(self.read_file).items()})
+        self.show_all([("read", "MiB/s"), ("read CPU", "µs a MiB")], self.in_turns(self.read_file))
 
     def small_files(self, mount):
         os.mkdir(f"{mount.directory}/small")
@@ -475,18 +526,80 @@ class Bench:
             figures[mount.name] = largest and max(0, largest - before), count / seconds, first * 1000, snapshot
         self.show_all([("million", "MiB more"), ("  speed", "names/s"), ("  first name", "ms"), ("  snapshot", "ms")], figures)
 
+    def count(self, name):
+        """Counting takes time, so it has processes of its own."""
+        folder = pathlib.Path(self.scratch, f"counted-{name}")
+        folder.mkdir()
+        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", folder / "counts.so", HERE / "files_counts.c"], check=True)
+        with open(folder / "counts", "w+b") as file:
+            file.truncate(mmap.PAGESIZE)
+            counts = memoryview(mmap.mmap(file.fileno(), 0)).cast("l")
+        delay, syncs, rounds, copied = range(4)
+        with unittest.mock.patch.dict(os.environ, LD_PRELOAD=f"{folder}/counts.so", COUNTS=f"{folder}/counts"):
+            mount = PEERS[name](self.options, folder)
+
+        def commits():
+            metrics = mount.cluster.leader().metrics() if mount.cluster else {}
+            return sum(value for metric, value in metrics.items() if metric.startswith(COMMITS))
+
+        try:
+            before, counts[syncs] = commits(), 0
+            subprocess.run(["tar", "-xf", self.archive, "-C", mount.directory], check=True)
+            subprocess.run(["sync", mount.directory], check=True)
+            synced, committed = counts[syncs], commits() - before
+            files = sum(len(names) for _, _, names in os.walk(mount.directory))
+            self.load(mount, "write", "file", self.options.size)
+            drop_caches(1)
+            counts[copied] = 0
+            self.load(mount, "read", "file")
+            copies, writes = counts[copied] / self.options.size, 100
+            counts[delay], counts[rounds] = 10_000, 0
+            self.load(mount, "poke", "file", writes)
+            return committed / files or None, synced / files, counts[rounds] / writes, copies
+        finally:
+            mount.stop()
+
+    def measure_counts(self):
+        lines = [
+            ("commits", "a file of untar"),
+            ("syncs", "a file of untar"),
+            ("rounds", "a synced write"),
+            ("copies", "a byte read"),
+        ]
+        self.show_all(lines, {name: self.count(name) for name in OURS if name in self.options.peers})
+
+    def measure_growth(self):
+        """At both sizes, reading the same number of files fills the caches."""
+        folder, results = pathlib.Path(self.scratch, "growth"), []
+        tenth = max(1, self.options.growth // 10 // DIRECTORY_FILES)
+        mount = start_varve(self.options, folder)
+        try:
+            for first, end in ((0, tenth), (tenth, 10 * tenth)):
+                for number in range(first, end):
+                    os.mkdir(f"{mount.directory}/{number}")
+                    self.load(mount, "create", number, DIRECTORY_FILES, 4200)
+                starts = []
+                for _ in range(self.options.turns):
+                    mount.stop()
+                    before, began = mount.cpu_seconds(), time.monotonic()
+                    mount = start_varve(self.options, folder)
+                    starts.append([(time.monotonic() - began) * 1000, (mount.cpu_seconds() - before) * 1000])
+                for number in range(0, end, end // tenth):
+                    for path in pathlib.Path(mount.directory, str(number)).iterdir():
+                        path.read_bytes()
+                self.varve_files(mount, "stats")
+                results.append([end * DIRECTORY_FILES, *map(statistics.median, zip(*starts)), mount.resident_bytes() / MIB])
+        finally:
+            mount.stop()
+        for name, small, large in zip(["files", "start, ms", "start, ms of CPU", "memory, MiB"], *results):
+            print(f"growth of {name}: from {small:,.0f} to {large:,.0f}: {large / small:.2f}x", flush=True)
+
     def show_ratios(self):
-        for name, peer in RATIOS:
-            figures = self.medians.get(name, {})
-            if "varve" in figures and peer in figures:
-                ratio = figures["varve"] / figures[peer]
-                print(f"{name:8} {ratio:.2f}x the speed of {peer}")
-
-
-def busy_seconds():
-    """The CPU time of the whole machine, which includes the servers and the threads of the kernel."""
-    user, nice, system, _, _, interrupts, soft = map(int, pathlib.Path("/proc/stat").read_text().split()[1:8])
-    return (user + nice + system + interrupts + soft) / os.sysconf("SC_CLK_TCK")
+        for ours in OURS:
+            for name in RATIOS:
+                figures = self.medians.get(name, {})
+                if ours in figures and (peers := [peer for peer in figures if peer not in OURS]):
+                    print(f"{ours} {name}:", ", ".join(f"{figures[ours] / figures[peer]:.2f}x {peer}" for peer in peers))
 
 
 def drop_caches(kinds):
@@ -496,15 +609,16 @@ def drop_caches(kinds):
         fail("may not drop the page cache; run as root, or select the rows write, stat and memory")
 
 
-def main():
+def main(arguments=None):
     parser = argparse.ArgumentParser(
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog="rows:\n" + "\n".join(f"  {name:8} {text}" for name, text in ROWS.items()),
     )
     parser.add_argument("rows", nargs="*", help="the rows to measure; most of them when there are none")
-    parser.add_argument("--varve", help="the program under test, optimized; without it, only others are measured")
-    parser.add_argument("--peers", help=f"what to measure: {','.join(PEERS)}", default=",".join(PEERS))
+    parser.add_argument(
+        "--peers", help=f"what to measure: {','.join(PEERS)}", default=",".join(name for name in PEERS if name != "cluster")
+    )
     parser.add_argument("--mount", action="append", default=[], metavar="NAME=DIRECTORY", help="measure a mounted directory, too")
     parser.add_argument("--dir", default=str(HERE), help="a folder on the disk to measure; needs 10 GiB")
     parser.add_argument(
@@ -513,8 +627,11 @@ def main():
     parser.add_argument("--files", type=int, default=100_000, help="the number of small files")
     parser.add_argument("--size", type=int, default=1024, help="the size of the large file in MiB")
     parser.add_argument("--million", type=int, default=1_000_000, help="the number of files of the row million")
+    parser.add_argument("--growth", type=int, default=2_000_000, help="the larger number of files of the row growth; 10 kB each")
+    parser.add_argument("--calls", type=int, default=1000, help="the number of random reads or writes")
+    parser.add_argument("--tree", default="Sources,docs", help="the folders of the project that are unpacked")
     parser.add_argument("--short", action="store_true", help="one turn with a file of 128 MiB and 5,000 small files")
-    options = parser.parse_intermixed_args()
+    options = parser.parse_intermixed_args(arguments)
     if unknown := set(options.rows) - set(ROWS):
         parser.error(f"unknown rows: {', '.join(sorted(unknown))}; there are {', '.join(ROWS)}")
     options.peers = options.peers.split(",") if options.peers else []
@@ -526,13 +643,13 @@ def main():
     if options.short:
         options.turns, options.files, options.size = 1, 5_000, 128
     options.size *= MIB
-    if options.varve:
-        options.varve = os.path.abspath(options.varve)
-    elif "varve" in options.peers:
-        options.peers.remove("varve")
+    for name, program in PROGRAMS.items():
+        if name in options.peers and not shutil.which(program):
+            print(f"without {name}, which `scripts/setup file-peers` installs")
+            options.peers.remove(name)
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    scratch = tempfile.mkdtemp(prefix=".build-bench-files-", dir=options.dir)
+    scratch = tempfile.mkdtemp(prefix=".build-bench-files-", dir=os.path.abspath(options.dir))
     bench = Bench(options, scratch)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     try:
