@@ -33,7 +33,7 @@ public final class RemoteFileSystem: FileOperations {
     public var connectTimeout = Duration.seconds(5)
     /// The time without input after which a connection with open calls is tested, and the time for its response.
     public var keepalive = Duration.seconds(5)
-    /// Lets news that no program waits for travel with later calls.
+    /// Lets reports that no program waits for travel with later calls.
     public var combinesCalls = false
 
     public init(nodes: [HostPort], user: String, key: SecretBytes) {
