@@ -3,6 +3,7 @@ import DeclaredProjections
 import Disk
 package import Lifecycle
 import Log
+import Namespace
 import Observability
 package import Projections
 import Runtime
@@ -112,7 +113,7 @@ extension Features {
     do {
       return Set(
         try projections.filter(\.needsCompleteTopic).map(\.topic.text) + [
-          OperatorDecision.topic.text, DeclarationHistory.topicText,
+          OperatorDecision.topic.text, DeclarationHistory.topicText, TopicName.journalPrefix + NamespaceDomain.topicText,
         ] + HistoryConfiguration.keys.keys.map { TopicName.baselinePrefix + $0 })
     } catch {
       preconditionFailure("the topics of projections have valid names: \(error)")

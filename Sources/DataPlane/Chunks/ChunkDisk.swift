@@ -28,6 +28,8 @@ protocol ChunkDisk: Sendable {
   func write(
     _ pieces: [ByteBuffer], as name: ChunkFileName, of fileID: UUID, _ patience: Patience
   ) async throws(ChunkError)
+  /// Appends chunks to a pack, in place of those with their names, and makes them durable.
+  func pack(_ chunks: [SmallChunk]) async throws(ChunkError)
   /// Reads the data of a chunk, and verifies it against its header, which is returned without the description.
   func read(
     _ name: ChunkFileName, into shard: ShardBuffer, _ patience: Patience

@@ -23,7 +23,7 @@ extension ChunkStore {
     if range.isEmpty { return (ByteBuffer(), []) }
     let (first, last) = (range.lowerBound / stripe.shardBytes, (range.upperBound - 1) / stripe.shardBytes)
     let start = range.lowerBound - first * stripe.shardBytes
-    if first == last,
+    if first == last, !isDeferred(stripe),
       let part = await readBlocks(around: start..<start + range.count, ofChunk: first, of: stripe)
     {
       return (part, [])
@@ -42,6 +42,7 @@ extension ChunkStore {
     let (shardBytes, chunks) = (stripe.shardBytes, wanted ?? 0..<stripe.dataChunks)
     let start = chunks.lowerBound * shardBytes
     let count = min(chunks.count * shardBytes, stripe.contentBytes - start)
+    if let entry = deferred[stripe] { return (entry.content.slice(from: start, count: count), []) }
     let memory = ShardBuffer.allocate(chunks.count * shardBytes)
     var found = FoundShards(stripe)
     await examine(Array(chunks), adding: &found) { [self] chunk throws(ChunkError) in

@@ -15,6 +15,7 @@ extension ChunkStore {
     guard stripe.isValid, stripe.disks.indices.contains(chunk) else {
       throw .invalid("there is no chunk \(chunk) of \(stripe)")
     }
+    if isDeferred(stripe) { await storeDeferred() }
     let bytes = try await readWhole(chunk, of: stripe)
     let target = try checkTarget(target, for: bytes.count, chunk, of: stripe)
     let epoch = syncs.epoch

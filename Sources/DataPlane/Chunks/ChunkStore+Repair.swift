@@ -53,6 +53,7 @@ extension ChunkStore {
     of stripes: [StoredStripe], _ depth: CheckDepth
   ) async -> [Result<FoundShards, ChunkError>] {
     if Task.isCancelled { return stripes.map { _ in .failure(.notRun(.cancelled)) } }
+    if stripes.contains(where: isDeferred) { await storeDeferred() }
     let all = stripes.map { (FoundShards($0), $0.isValid ? Array($0.disks.indices) : []) }
     var results: [Result<FoundShards, ChunkError>] = []
     for var found in await examine(all, depth) {
@@ -226,6 +227,7 @@ extension ChunkStore {
 
   /// The description in an intact chunk of a stripe.
   func description(of stripe: StoredStripe) async -> FileDescription {
+    if let entry = deferred[stripe] { return entry.description }
     for (chunk, number) in stripe.disks.enumerated() {
       guard let number else { continue }
       let found = await Result { () async throws(ChunkError) in

@@ -8,6 +8,8 @@ public struct UnsyncedStripe: Sendable {
   let epoch: Int
   /// The first round after the write; nil in a cluster, whose holders sync each chunk.
   let round: SyncRounds.Round?
+  /// The serialized `JournaledStripe` of a deferred stripe, which must be durable no later than anything that names the stripe.
+  public var journaled: ByteBuffer?
 }
 
 /// Concurrent calls of `ChunkStore.sync` in rounds, each of which syncs every disk with new chunks once.

@@ -130,12 +130,7 @@ extension ChunkStore {
     let encoded = try await compute(bytes: contentBytes) { () throws(ChunkError) in
       do throws(StripeCodecError) { return try codec.encode(content) } catch { throw .invalid("\(error)") }
     }
-    var stored = StoredStripe(
-      fileID: stripe.fileID, folder: stripe.folder, index: stripe.index, version: stripe.version,
-      offset: stripe.offset, contentBytes: contentBytes, shardBytes: encoded.shardBytes,
-      dataChunks: dataChunks, parityChunks: coding.parityChunks, checksum: encoded.checksum,
-      disks: [DiskNumber?](repeating: nil, count: codec.chunks),
-      policyDataChunks: dataChunks < coding.dataChunks ? coding.dataChunks : 0)
+    var stored = StoredStripe(stripe, contentBytes: contentBytes, dataChunks: dataChunks, checksum: encoded.checksum)
     var description = stripe.description
     description.stripeBytes = UInt64(coding.stripeBytes)
     let epoch = try await write(
@@ -214,7 +209,7 @@ extension ChunkStore {
   }
 
   /// Chooses disks for chunks: fewer than wanted if the stripe still gets `spareChunks`.
-  private func place(
+  func place(
     _ count: Int, of stripe: StoredStripe, _ fileBytes: Int, _ occupied: Set<DiskNumber>, _ attempt: Int,
     spareChunks: Int
   ) throws(PlacementError) -> [DiskNumber] {
@@ -239,7 +234,7 @@ extension ChunkStore {
   }
 
   /// The header of each chunk, in one allocation.
-  private func headers(
+  func headers(
     _ encoded: StripeCodec.EncodedStripe, _ chunks: [Int], of stripe: StoredStripe,
     _ description: FileDescription
   ) throws(ChunkError) -> [ByteBuffer] {

@@ -36,7 +36,7 @@ public struct ChunkStoreConfiguration: Sendable {
 /// It knows nothing of files but what it is told with each stripe: the caller stores a `StoredStripe` and passes it to
 /// every other call. It reaches each disk through a `ChunkDisk`, and goes around one that fails or stalls.
 ///
-/// Nothing refers to the chunks of a stripe before the chunks are durable and the caller has stored the `StoredStripe`, so they are
+/// Nothing refers to the chunks of a stripe before its content is durable, in the chunks or in the caller's journal. So chunks are
 /// written under their final names.
 public final class ChunkStore: Sendable {
   struct State {
@@ -59,6 +59,7 @@ public final class ChunkStore: Sendable {
   let configuration: ChunkStoreConfiguration
   let state: LockedValue<State>
   let syncs = SyncRounds()
+  let deferred = DeferredStripes()
   /// Disks that `monitorDisks` is to check at once.
   let checkRequests = AsyncStream.makeStream(of: DiskNumber.self)
   private let onChange: @Sendable (DiskChange) -> Void

@@ -41,7 +41,7 @@ public struct SegmentWrite: Equatable, Sendable {
 
 /// The last batch of the topic `files` that a disk has seen. Every disk records it, whether it has a copy or not.
 public struct LogEnd: Hashable, Sendable {
-  static let byteCount = 24
+  public static let byteCount = 24
 
   /// The offset after the batch.
   public let next: Int64
@@ -82,6 +82,9 @@ public struct LogEnd: Hashable, Sendable {
 public struct DiskLogCopy: Sendable {
   /// The name of its directory, at the root of the disk.
   public static let directoryName = "log-copy"
+  public static let journalBytesMaximum = 4 << 20
+  /// Writes of the journal begin and end at multiples of this.
+  public static let sectorBytes = 512
 
   private let disk: LocalChunkDisk
   /// Called before a segment takes an inode.
@@ -162,6 +165,20 @@ public struct DiskLogCopy: Sendable {
     try await disk.run(.sync) { _ throws(FileError) in try directory.setLogEnd(end) }
   }
 
+  public func journal() async throws(ChunkError) -> ByteBuffer? {
+    try await disk.run(.read) { _ throws(FileError) in try directory.journal() }
+  }
+
+  /// Writes to the copy of the journal durably. A write at 0 first gives the file its `capacity`.
+  public func writeJournal(_ bytes: ByteBuffer, at position: Int, capacity: Int) async throws(ChunkError) {
+    let isInPlace = try await disk.run(.change, bytes: bytes.count) { _ throws(FileError) in
+      if position == 0 { try directory.prepareJournal(bytes: capacity) }
+      try directory.writeJournal(bytes, at: position)
+      return disk.isInPlace
+    }
+    if !isInPlace { throw .disk(.remounted(disk.number)) }
+  }
+
   /// Returns whether the disk has the mark that the node's log has failed a write.
   public func hasFailureMark() async throws(ChunkError) -> Bool {
     try await disk.run(.read) { _ throws(FileError) in try directory.hasFailureMark() }
@@ -188,6 +205,7 @@ public struct LogCopyDirectory: Sendable {
   private static let reserveName = "reserve"
   private static let dataDirectoryName = "data-directory"
   public static let logEndName = "end"
+  private static let journalName = "journal"
   private static let failureMarkName = "log-failed"
   private static let (digits, suffix) = (20, ".log")
   /// A segment exceeds its usual size only if it is a single batch, and no batch is larger than this.
@@ -293,6 +311,41 @@ public struct LogCopyDirectory: Sendable {
     for base in try segments(of: topic) where base < start {
       try files.removeDurably(path(base, of: topic))
       progress()
+    }
+  }
+
+  // MARK: The journal
+
+  func journal() throws(FileError) -> ByteBuffer? {
+    try FileError.nilIfNotFound { () throws(FileError) in
+      try files.contents(of: path / Self.journalName, bytesMaximum: DiskLogCopy.journalBytesMaximum)
+    }
+  }
+
+  /// A sync of blocks that were written before needs no commit of the file system's own journal.
+  func prepareJournal(bytes: Int) throws(FileError) {
+    let journal = path / Self.journalName
+    if try files.exists(journal), try files.status(of: journal).bytes >= bytes { return }
+    var zeros = ByteBuffer()
+    zeros.append(repeating: 0, count: bytes)
+    try files.replace(atomically: journal, with: zeros)
+  }
+
+  /// It bypasses the kernel's cache where the device allows that, since the cache writes whole pages.
+  func writeJournal(_ bytes: ByteBuffer, at position: Int) throws(FileError) {
+    var aligned = AlignedBuffer(bytes: bytes.count)
+    aligned.withMutableBytes { target in bytes.withReadableBytes { target.copyMemory(from: $0) } }
+    try aligned.withBytes { memory throws(FileError) in
+      func write(isDirect: Bool) throws(FileError) {
+        let file = try files.open(path / Self.journalName, isDirect ? [.write, .direct] : .write)
+        try file.write(UnsafeRawBufferPointer(rebasing: memory[..<bytes.count]), at: position)
+        try file.syncData()
+        try file.close()
+      }
+      do throws(FileError) { try write(isDirect: true) } catch {
+        guard error.number == .invalid else { throw error }
+        try write(isDirect: false)
+      }
     }
   }
 

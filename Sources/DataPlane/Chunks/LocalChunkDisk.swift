@@ -324,6 +324,27 @@ final class LocalChunkDisk: ChunkDisk {
     if let owner { throw .folderTaken(name.folder, by: owner) }
   }
 
+  func pack(_ chunks: [SmallChunk]) async throws(ChunkError) {
+    let (now, bytes) = (time.wall, chunks.reduce(0) { $0 + $1.bytes.count })
+    let packed = chunks.filter { 1...Pack.chunkBytesMaximum ~= $0.bytes.count }.compactMap { chunk in
+      PackedName(chunk.name).map { PackedChunk(name: $0, bytes: chunk.bytes, modified: now) }
+    }
+    let names = Set(packed.map(\.name)).sorted()
+    guard names.count == chunks.count, bytes <= Pack.appendBytesMaximum else {
+      throw .invalid("chunks do not fit into a pack")
+    }
+    let isInPlace = try await run(.change, bytes: bytes) { [self] progress throws(FileError) in
+      try packs.withWriter(progress.record) { _ throws(FileError) in
+        let former = try packs.records(of: names.map { $0...$0 }, progress.record)
+        try packs.append(packed, replacing: former, syncs: true).close()
+        if !former.isEmpty { try packs.storeRemovals() }
+      }
+      state.withLock { $0.hasCreatedChunk = true }
+      return self.isInPlace
+    }
+    if !isInPlace { throw .disk(.remounted(number)) }
+  }
+
   /// Returns false if the chunk needs a file. That also finds out what is wrong with a disk whose packs are gone.
   private func pack(_ pieces: [ByteBuffer], as name: ChunkFileName, _ progress: DiskQueue.Progress)
     throws(FileError) -> Bool

@@ -85,6 +85,17 @@ public struct StoredStripe: Hashable, Sendable {
     self.policyDataChunks = policyDataChunks
   }
 
+  /// A new stripe without disks.
+  init(_ new: NewStripe, contentBytes: Int, dataChunks: Int, checksum: UInt32) {
+    let coding = new.coding
+    self.init(
+      fileID: new.fileID, folder: new.folder, index: new.index, version: new.version, offset: new.offset,
+      contentBytes: contentBytes, shardBytes: (contentBytes + dataChunks - 1) / dataChunks, dataChunks: dataChunks,
+      parityChunks: coding.parityChunks, checksum: checksum,
+      disks: Array(repeating: nil, count: dataChunks + coding.parityChunks),
+      policyDataChunks: dataChunks < coding.dataChunks ? coding.dataChunks : 0)
+  }
+
   public var chunks: Int { dataChunks + parityChunks }
 
   /// The chunks that are on no disk.

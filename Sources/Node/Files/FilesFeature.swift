@@ -58,7 +58,7 @@ package struct FilesFeature: NodeFeature {
     let shared = try await scope.need(SettingsFeature.self)
     let cluster = try await scope.open(try TopologyDomain())
     let namespace = try await scope.open(
-      try NamespaceDomain(time: time, isReplicated: scope.features.isInCluster))
+      try NamespaceDomain(time: time))
     try await scope.waitUntilLeading()
     if !configuration.adoptsDisks, try FilesRecovery.isInterrupted(in: scope.context) {
       throw CommandFailure(

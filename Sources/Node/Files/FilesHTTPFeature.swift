@@ -84,7 +84,7 @@ struct FilesPortFeature: NodeFeature {
     }
     let principals = try await scope.need(AccessFeature.self).rules.principals
     let content = try await scope.need(HolderFeature.self).reads
-    let namespace = try await scope.open(try NamespaceDomain(time: scope.time, isReplicated: true))
+    let namespace = try await scope.open(try NamespaceDomain(time: scope.time))
     let reads = try await FollowerReads(
       calls, namespace, content, log: try await scope.need(LogFeature.self),
       service: scope.features.reference(to: FilesFeature.self) { $0.service },

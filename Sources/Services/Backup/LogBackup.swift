@@ -225,7 +225,7 @@ package struct LogRestore {
       remaining.removeAll { $0 == topic || $0 == baselines }
     }
     for topic in remaining {
-      if topic.name == .moments && source.moment != nil {
+      if topic.name.isJournal || topic.name == .moments && source.moment != nil {
         // The caller records the cuts up to the moment.
         try await empty(topic)
         continue

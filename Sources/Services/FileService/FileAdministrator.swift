@@ -284,7 +284,7 @@ public struct FileAdministrator: FileAdministration {
     let monitor = RedundancyMonitor(service)
     try await monitor.refresh(isExact: true)
     let (now, names) = (service.time.wall, try await disks.disksByName())
-    let applied = UInt64(clamping: service.namespace.positions.first?.next.value ?? 0)
+    let applied = UInt64(clamping: service.checkpointer.end)
     func named(_ disk: ClusterDisk) -> ClusterDisk {
       var named = disk
       named.name = names.first { $0.value.id == disk.id }?.key ?? disk.name

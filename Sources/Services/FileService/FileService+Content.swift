@@ -205,9 +205,13 @@ extension FileService {
   /// Stores the dirty stripes before an index. Those that fail stay dirty.
   private func storeDirty(of file: OpenFile, below end: UInt64 = .max) async throws(FileOperationError) {
     let dirty = file.withBuffer { $0.dirtyStripes(below: end) }
-    if dirty.count == 1, file.withBuffer({ $0.dirtyBytes(of: dirty[0]) }) <= MemoryBudget.smallMessageBytes {
-      // Another task would cost more than a small stripe.
-      if let content = take(dirty[0], of: file) { await store(content, dirty[0], of: file) }
+    let bytes = file.withBuffer { buffer in dirty.reduce(0) { $0 + buffer.dirtyBytes(of: $1) } }
+    if bytes <= ChunkStore.deferredBytesMaximum {
+      // A commit that has to sync chunks anyway gains nothing from the journal.
+      let defers = file.state.withLock { $0.unsynced.isEmpty && !$0.buffer.isStoring(nil) }
+      for index in dirty {
+        if let content = take(index, of: file) { await store(content, index, of: file, defers: defers) }
+      }
     } else {
       for index in dirty { try await storeInBackground(index, of: file) }
     }
@@ -235,9 +239,9 @@ extension FileService {
     return content
   }
 
-  private func store(_ content: StripeBuffer, _ index: UInt64, of file: OpenFile) async {
+  private func store(_ content: StripeBuffer, _ index: UInt64, of file: OpenFile, defers: Bool = false) async {
     do {
-      let stripe = try await writeStripe(content, index, of: file)
+      let stripe = try await writeStripe(content, index, of: file, defers: defers)
       apply(to: file) { $0.didStore(stripe) }
     } catch {
       apply(to: file) { $0.storingFailed(index, error) }
@@ -250,9 +254,10 @@ extension FileService {
   /// - Parameters:
   ///   - state: the size and the time that the chunks record for a salvage, in place of those of the buffer.
   ///   - merges: true if the content is that of the committed stripe with its patches.
+  ///   - defers: true to let the journal carry the content, and write the chunks later.
   func writeStripe(
     _ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile, state: (size: UInt64, time: Timestamp)? = nil,
-    merges: Bool = false
+    merges: Bool = false, defers: Bool = false
   ) async throws(FileOperationError) -> FileStripe {
     let layers = try await committedStripes(StripeIndex.base(of: index), of: file)
     let former = layers[index]
@@ -273,7 +278,7 @@ extension FileService {
         stripeVersion: version, storedBytes: isWholeFile ? nil : attributes.storedBytes,
         sharesStripes: sharesStripes, mergedLayers: merges ? layers.values.fingerprint : nil))
     let unsynced: UnsyncedStripe
-    do { unsynced = try await writeChunks(buffer, of: stripe) } catch {
+    do { unsynced = try await writeChunks(buffer, of: stripe, defers: defers) } catch {
       try await confirmLeadership()
       logger.warning(
         "storing a stripe failed", ["inode": .describing(file.inode), "cause": .describing(error)])
@@ -290,9 +295,14 @@ extension FileService {
   }
 
   /// Writes chunks. If the disks are full, deleted files give way.
-  private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe) async throws(ChunkError)
+  private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe, defers: Bool) async throws(ChunkError)
     -> UnsyncedStripe
   {
+    var buffer = buffer
+    if defers, let deferred = await chunks.deferWriting(buffer.slice(clamped: 0..<buffer.count), of: stripe) {
+      counters.writtenBytes.add(buffer.count, ordering: .relaxed)
+      return deferred
+    }
     var hasRemovedUnused = false
     while true {
       let purges = state.withLock { $0.purges }
@@ -420,7 +430,7 @@ extension FileService {
     }
     var durable = stripes
     for (position, stripe) in zip(new.map(\.offset), synced) {
-      file.state.withLock { $0.unsynced[stripe.index] = nil }
+      if unsynced[stripe.index]?.journaled == nil { file.state.withLock { $0.unsynced[stripe.index] = nil } }
       if stripe.lostChunks.isEmpty { continue }
       counters.degradedWrites.add(1, ordering: .relaxed)
       durable[position] = FileStripe(stripe)
@@ -432,6 +442,7 @@ extension FileService {
   func commit(_ change: ContentChange, of file: OpenFile) async throws(FileOperationError) {
     var change = change
     change.stripes = try await makeDurable(change.stripes, of: file)
+    change.journaled = file.journaled(of: change.stripes)
     var replaced: [FileStripe] = []
     let changed = Set(change.stripes.map(\.index) + change.removed)
     for index in Set(changed.map(StripeIndex.base(of:))) where index < change.removedFrom ?? .max {
@@ -445,7 +456,10 @@ extension FileService {
       file.withBuffer { $0.commitFailed(change, replaced: replaced, error) }
       throw error
     }
-    file.state.withLock { ($0.formerAccess, $0.isReplacementRefused) = (nil, false) }
+    file.state.withLock { state in
+      (state.formerAccess, state.isReplacementRefused) = (nil, false)
+      for stripe in change.stripes { state.unsynced[stripe.index] = nil }
+    }
     apply(to: file) { $0.commitSucceeded(change, replaced: replaced, result: result) }
   }
 

@@ -57,6 +57,7 @@ extension FileService {
     await recordCreationIfPossible()
     publishFailures()
     await storeAccessTimes()
+    await JournaledContent(self).store()
     await checkpointer.run()
   }
 

@@ -15,7 +15,8 @@ public import Topology
 /// The file system of a node: names and attributes from the namespace, contents from the chunk store.
 ///
 /// Clients use it through a `LocalFileOperations` each. Content that was written is in memory until a stripe is full, or until the file
-/// is flushed or closed; then its chunks are written and synced, and one event makes them the file's content.
+/// is flushed or closed; then one event makes the stripes the file's content. Large stripes have durable chunks by then, and small ones enter the
+/// journal with the event.
 public final class FileService: Sendable {
   public struct Configuration: Sendable {
     /// The policy of new files, unless the cluster has others.
@@ -153,6 +154,7 @@ public final class FileService: Sendable {
   ///
   /// - Parameter isRecovery: true if the log may be a backup, or may have been restored from its copies.
   public func start(isRecovery: Bool = false) async throws(FileOperationError) {
+    try await JournaledContent(self).load()
     logCopies?.follow(policies)
     await logCopies?.update()
     try await continueClock()
@@ -222,12 +224,7 @@ public final class FileService: Sendable {
     let serial = state.withLock { $0.activity.serial }
     do throws(CommandError<FileOperationError>) {
       let accepted = try await namespace.submit(command, id: id)
-      // The event is in the log, but the tables could not take it: the caller's next step would not find what it has made.
-      if let reached = namespace.positions.first, reached.next < accepted.position.next,
-        let cause = namespace.refusal
-      {
-        throw CommandError<FileOperationError>.unavailable(cause, isCertain: false)
-      }
+      
       state.withLock { state in
         state.activity.noteSuccess(ofCommandSentAt: serial)
         if case .rename = command, !state.policies.scopes.isEmpty { state.policyChanges += 1 }

@@ -464,7 +464,7 @@ public final class LocalFileOperations: FileOperations {
     try await service.commit(found.file)
     state.withLock { $0.handles[handle]?.isFlushed = true }
     await service.writeIndex(of: found.file)
-    try await service.checkpointer.sync()
+    try await JournaledContent(service).sync(found.file)
     try service.discarded.report(found.file.inode)
   }
 
@@ -501,7 +501,7 @@ public final class LocalFileOperations: FileOperations {
     }
     for inode in state.withLock({ Array($0.counts.keys) }) { try await service.recordAttributes(of: inode) }
     try await service.recordCreation()
-    try await service.checkpointer.sync()
+    try await JournaledContent(service).sync()
     if let failure { throw failure }
   }
 

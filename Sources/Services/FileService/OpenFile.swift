@@ -58,6 +58,11 @@ final class OpenFile: Sendable {
     }
   }
 
+  /// The content that the journal has to get with each attempt to commit some stripes.
+  func journaled(of stripes: [FileStripe]) -> [ByteBuffer] {
+    state.withLock { state in stripes.compactMap { state.unsynced[$0.index]?.journaled } }
+  }
+
   /// Records that chunks of a stripe were moved.
   func remember(_ moved: FileStripe) { withBuffer { $0.remember(moved: moved) } }
 

@@ -158,6 +158,9 @@ public struct RedundancyMonitor: Sendable {
           "\(count.counted("disk is", "disks are")) \(state.rawValue), see `varve files disk list`")
       }
     }
+    if case let count = service.chunks.failedStripes.count, count > 0 {
+      problems.append("\(count.counted("small stripe waits", "small stripes wait")) in the journal for disks")
+    }
     if redundancy.lostStripes > 0 {
       problems.append(
         "\(redundancy.lostStripes.counted("stripe is", "stripes are")) lost, see `varve files verify`")
@@ -201,7 +204,7 @@ public struct RedundancyMonitor: Sendable {
     service.recordFailedDisks()
     try await findEmptiedDisks()
     let (before, conditions) = (state.withLock { $0 }, conditions)
-    let (position, now) = (service.namespace.positions.first?.next, service.time.monotonic)
+    let (position, now) = (LogOffset(service.checkpointer.end), service.time.monotonic)
     let interval = Duration.seconds(max(1, before.groups.count / Self.groupsPerSecond))
     let reads =
       before.read.map { read in

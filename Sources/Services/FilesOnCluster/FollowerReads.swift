@@ -59,6 +59,7 @@ package struct FollowerReads: Sendable {
       switch request {
       case .state(let user, let claimed, let path, let needsRoutes):
         if identity(user) == claimed { response.written = service.writtenFiles(unlessLocked: path) }
+        try await service.flushJournal()
         if needsRoutes { response.routes = service.routes }
       case .statistics: response.statistics = try await service.statistics()
       case .recordAccess(let inode): await service.recordAccess(to: InodeNumber(inode))

@@ -172,6 +172,13 @@ public final class ChunkHolder: Sendable {
     let disk = entry.disk
     var reply = ChunkReply()
     switch request.operation {
+    case .write where !request.lengths.isEmpty:
+      var rest = content.reduce(into: ByteBuffer()) { $0.append($1) }
+      guard names.count == request.lengths.count, request.lengths.reduce(0, { $0 + Int($1) }) == rest.count else {
+        throw .invalid("the lengths of a request do not match its content")
+      }
+      let chunks = zip(names, request.lengths).map { (name: $0, bytes: rest.split(Int($1))) }
+      try await entry.fence.admit(request.token) { () throws(ChunkError) in try await disk.pack(chunks) }
     case .write where names.count == 1:
       guard let file = UUID(request.fileID) else { throw .invalid("a request has an invalid file ID") }
       try await entry.fence.admit(request.token) { () throws(ChunkError) in

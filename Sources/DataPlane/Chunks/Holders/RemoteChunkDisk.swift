@@ -75,6 +75,12 @@ final class RemoteChunkDisk: ChunkDisk {
     _ = try await call(request, content: pieces, patience)
   }
 
+  func pack(_ chunks: [SmallChunk]) async throws(ChunkError) {
+    var request = ChunkRequest(.write, on: marker, chunks.map(\.name))
+    request.lengths = chunks.map { UInt32($0.bytes.count) }
+    _ = try await call(request, content: [chunks.reduce(into: ByteBuffer()) { $0.append($1.bytes) }])
+  }
+
   func read(
     _ name: ChunkFileName, into shard: ShardBuffer, _ patience: Patience
   ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {

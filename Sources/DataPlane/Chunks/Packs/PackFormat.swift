@@ -129,6 +129,8 @@ struct Pack: Hashable, Comparable, Sendable {
   /// A pack takes no further chunks from this length on.
   static let bytesGoal = 64 << 20
   static let bytesMaximum = bytesGoal + (8 << 20)
+  /// The chunks of one append, which may begin just before `bytesGoal`.
+  static let appendBytesMaximum = 4 << 20
   /// The data of a chunk of 64 KiB fits with any header.
   static let chunkBytesMaximum = (64 << 10) + ChunkHeader.bytesMaximum
   static let recordHeaderBytes = 55

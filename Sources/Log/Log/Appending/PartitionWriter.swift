@@ -151,7 +151,7 @@ final class PartitionWriter {
     }
     do throws(FileError) {
       let needsSync = pending.durableWaiters.contains(where: \.waitsForSync)
-      try write(preallocating: needsSync)
+      try write(preallocating: !pending.durableWaiters.isEmpty)
       for waiter in pending.durableWaiters { waiter.onWritten?() }
       if !needsSync && !pending.durableWaiters.isEmpty {
         DurabilityAcknowledgements(pending.durableWaiters, at: now, seconds: metrics.appendSeconds).send()
@@ -189,7 +189,7 @@ final class PartitionWriter {
 
   // MARK: Writing
 
-  /// Preallocation makes the next syncs cheaper, which matters only if a caller waits for them.
+  /// Preallocation makes the next syncs cheaper, which matters only if callers wait for the writer.
   private func write(preallocating: Bool) throws(FileError) {
     if spare.isEmpty { return }
     try prepareToWrite()

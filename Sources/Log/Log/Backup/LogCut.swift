@@ -111,8 +111,11 @@ extension EventLog {
     try await syncPartitions()
     return shared.committing.withLock { _ in
       partitionsByTopic.flatMap { id, partitions in
-        partitions.map {
-          PartitionCut(partition: $0, topicID: id, first: $0.extent().first.value, end: $0.extent().end.value)
+        partitions.map { partition in
+          // The entries of a journal would continue a restored topic beyond its content.
+          let extent = partition.id.topic.isJournal ? nil : partition.extent()
+          return PartitionCut(
+            partition: partition, topicID: id, first: extent?.first.value ?? 0, end: extent?.end.value ?? 0)
         }
       }
     }

@@ -45,6 +45,11 @@ extension TopicSettings {
 extension TopicName {
   /// The beginning of the names of the topics with a declared projection's order of events. They are complete topics too.
   public static let orderPrefix = "varve.order."
+  /// The beginning of the names of the topics through which the events of a domain pass. Their records never leave the cluster.
+  public static let journalPrefix = "varve.journal."
+
+  public var journal: TopicName { get throws(LogError) { try TopicName(Self.journalPrefix + text) } }
+  public var isJournal: Bool { text.hasPrefix(Self.journalPrefix) }
 }
 
 extension EventLog {

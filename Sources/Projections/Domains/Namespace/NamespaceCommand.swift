@@ -145,6 +145,8 @@ public struct ContentChange: Hashable, Sendable {
   public var isFromBackup = false
   /// True if the change only merges patches into their stripe.
   public var isMerge = false
+  /// The content of the stripes that have no chunks yet.
+  public var journaled: [ByteBuffer] = []
   public var request = Request()
 
   /// The request of a client that is committed with the content.

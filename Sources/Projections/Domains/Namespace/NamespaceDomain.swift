@@ -13,9 +13,7 @@ public struct NamespaceDomain: Domain {
 
   public let name: ProjectionName = "files"
   public let version = 1
-  /// As with other file systems, changes survive a power failure after a sync. In a cluster they must survive a failover at
-  /// once, because clients do not repeat them.
-  public let waitsForSync: Bool
+  public let hasJournal = true
   /// One partition, because a rename changes two directories at once.
   public let topic: TopicName
   public let schema = Schema("files", NamespaceMigrations.migrations, indexes: NamespaceMigrations.indexes)
@@ -24,8 +22,7 @@ public struct NamespaceDomain: Domain {
 
   public static let topicText = "files"
 
-  public init(time: any TimeSource = SystemTime(), isReplicated: Bool = false) throws(LogError) {
-    waitsForSync = isReplicated
+  public init(time: any TimeSource = SystemTime()) throws(LogError) {
     topic = try TopicName(Self.topicText)
     clock = FileClock(time)
   }
@@ -34,6 +31,14 @@ public struct NamespaceDomain: Domain {
     var key = ByteBuffer(capacity: 8)
     key.append(bigEndian: command.subject.rawValue)
     return key
+  }
+
+  public func attachments(of command: NamespaceCommand) -> [ByteBuffer] {
+    switch command {
+    case .write(let content), .storeFile(_, _, let content): content.journaled
+    case .createFile(let file): file.content?.journaled ?? []
+    default: []
+    }
   }
 
   public func decide(

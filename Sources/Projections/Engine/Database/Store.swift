@@ -40,13 +40,48 @@ public final class Store: Sendable {
   public func write<Output, Failure: Error>(
     orThrow wrap: (DatabaseError) -> Failure, _ body: (Tables) async throws(Failure) -> Output
   ) async throws(Failure) -> Output {
+    let tables: Tables
+    do { tables = try await begin() } catch { throw wrap(error) }
+    let output: Output
+    do { output = try await body(tables) } catch {
+      do { try await end(tables, commits: false) } catch let second { throw wrap(second) }
+      throw error
+    }
+    do { try await end(tables, commits: true) } catch { throw wrap(error) }
+    return output
+  }
+
+  /// Begins a transaction, for which all other writers wait until `end`. Call both on the store's loop.
+  public func begin() async throws(DatabaseError) -> Tables {
     precondition(loop.isCurrent, "a store is written on its loop")
     await mutex.lock()
+    do {
+      switch backend {
+      case .sqlite(let backend): return try await backend.begin()
+      case .postgres(let backend): return try await backend.begin()
+      case .memory(let connection):
+        try connection.begin(.write)
+        return Tables(.sqlite(connection))
+      }
+    } catch {
+      mutex.unlock()
+      throw error
+    }
+  }
+
+  /// Commits a transaction, or rolls it back. The transaction has ended even if this throws.
+  public func end(_ tables: Tables, commits: Bool) async throws(DatabaseError) {
     defer { mutex.unlock() }
-    switch backend {
-    case .sqlite(let backend): return try await backend.write(orThrow: wrap, body)
-    case .memory(let connection): return try await connection.write(orThrow: wrap, body)
-    case .postgres(let backend): return try await backend.write(orThrow: wrap, body)
+    switch tables.reader.session {
+    case .sqlite(let connection):
+      // After a failed rollback every statement fails, and so does the next transaction.
+      guard commits else { return try connection.rollback() }
+      try connection.commit()
+      if case .sqlite(let backend) = backend { try backend.recordCommit() }
+    case .postgres(let connection):
+      if commits { return try await connection.commit() }
+      // A rollback fails only on a lost connection, which ends the transaction as well.
+      do { try await connection.rollback() } catch { connection.close() }
     }
   }
 
@@ -316,20 +351,16 @@ final class SQLiteBackend: Sendable {
     self.readers = readers
   }
 
-  func write<Output, Failure: Error>(
-    orThrow wrap: (DatabaseError) -> Failure, _ body: (Tables) async throws(Failure) -> Output
-  ) async throws(Failure) -> Output {
-    let connection = writer.value
+  func begin() async throws(DatabaseError) -> Tables {
     await checkpointer.awaitCapacity()
     // No checkpoint gets past a damaged page, so the write-ahead log would grow forever.
-    if let failure = checkpointer.failure, case .damaged = failure { throw wrap(failure) }
-    let output = try await connection.write(orThrow: wrap, body)
-    do {
-      if let pages = try connection.takeJournalPages() { checkpointer.recordCommit(journalPages: pages) }
-    } catch {
-      throw wrap(error)
-    }
-    return output
+    if let failure = checkpointer.failure, case .damaged = failure { throw failure }
+    try writer.value.begin(.write)
+    return Tables(.sqlite(writer.value))
+  }
+
+  func recordCommit() throws(DatabaseError) {
+    if let pages = try writer.value.takeJournalPages() { checkpointer.recordCommit(journalPages: pages) }
   }
 
   func read<Output: Sendable>(
@@ -364,24 +395,6 @@ final class SQLiteBackend: Sendable {
   }
 }
 
-extension SQLiteConnection {
-  fileprivate func write<Output, Failure: Error>(
-    orThrow wrap: (DatabaseError) -> Failure, _ body: (Tables) async throws(Failure) -> Output
-  ) async throws(Failure) -> Output {
-    do { try begin(.write) } catch { throw wrap(error) }
-    let output: Output
-    do {
-      output = try await body(Tables(.sqlite(self)))
-    } catch {
-      // After a failed rollback every statement fails, and so does the next transaction.
-      do { try rollback() } catch let second { throw wrap(second) }
-      throw error
-    }
-    do { try commit() } catch { throw wrap(error) }
-    return output
-  }
-}
-
 /// The connections of a store in a PostgreSQL schema: one for writing, and a pool for reading, on the store's
 /// event loop. A lost connection fails its transaction; the next transaction reconnects.
 final class PostgresBackend: Sendable {
@@ -402,26 +415,10 @@ final class PostgresBackend: Sendable {
 
   init(sharingReadersOf other: PostgresBackend) { (settings, readers) = (other.settings, other.readers) }
 
-  func write<Output, Failure: Error>(
-    orThrow wrap: (DatabaseError) -> Failure, _ body: (Tables) async throws(Failure) -> Output
-  ) async throws(Failure) -> Output {
-    let connection: PostgresConnection
-    do {
-      connection = try await writingConnection()
-      try connection.begin(.write(.readCommitted))
-    } catch {
-      throw wrap(error)
-    }
-    let output: Output
-    do {
-      output = try await body(Tables(.postgres(connection)))
-    } catch {
-      // A rollback fails only on a lost connection, which ends the transaction as well.
-      do { try await connection.rollback() } catch { connection.close() }
-      throw error
-    }
-    do { try await connection.commit() } catch { throw wrap(error) }
-    return output
+  func begin() async throws(DatabaseError) -> Tables {
+    let connection = try await writingConnection()
+    try connection.begin(.write(.readCommitted))
+    return Tables(.postgres(connection))
   }
 
   private func writingConnection() async throws(DatabaseError) -> PostgresConnection {

@@ -1,6 +1,7 @@
 import ClusterCalls
 import Core
 package import Log
+import Projections
 
 /// The events that the leader of a partition has decided, on their way to the leader of the cluster.
 package struct ForwardedAppend: Codable, Sendable {
@@ -17,11 +18,8 @@ package struct ForwardedAppend: Codable, Sendable {
 
 extension ForwardedAppend {
   package init(_ events: [Record], to partition: PartitionID, at first: LogOffset) throws(LogError) {
-    let records = zip(first.value..., events).map {
-      StoredRecord(offset: $0, timestamp: $1.timestamp ?? 0, record: $1)
-    }
     self.partition = partition.description
-    batch = try RecordBatch(read: records, before: first.value + Int64(events.count)).bytes
+    batch = try RecordBatch(events, at: first).bytes
   }
 
   package func execute(in log: EventLog, partitionedTopics: Set<String>) async throws -> Outcome? {

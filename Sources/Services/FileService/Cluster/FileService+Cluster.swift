@@ -30,6 +30,7 @@ extension FileService {
       throw FileOperationError(
         .outOfRange, "the leader epoch \(epoch) does not fit into the versions of stripes")
     }
+    try await JournaledContent(self).load()
     // The single node that has founded the cluster may have crashed before.
     let crashed = try await lastRun().flatMap { $0.isRunning ? $0.generation : nil }
     try await skipLostNumbers(hasCrashed: crashed != nil, isRecovery: mayLackEvents)
@@ -68,6 +69,9 @@ extension FileService {
       WrittenFile(inode: $0.inode.rawValue, size: $0.size, modifiedNanoseconds: $0.modified.nanoseconds)
     }
   }
+
+  /// Lets the followers' tables get all acknowledged changes.
+  package func flushJournal() async throws(FileOperationError) { try await checkpointer.syncLog() }
 
   package var routes: [DiskRoute] { chunks.routes }
 

@@ -133,6 +133,10 @@ package struct SingleNodeStart {
       if let path = paths[disk.name] { try await requireInService(disk.name, at: path, among: known) }
     }
     if !configuration.adoptsDisks { try await copies.requireLatest(log) }
+    if let journal = namespace.journal {
+      let all = configuration.adoptsDisks ? try FileLogCopies(on: paths, time: time, logger: logger) : copies
+      try await JournalCopies.restore(from: all.copies, to: journal, logger)
+    }
     return Set(configuration.paths.keys).subtracting(listed.keys)
   }
 

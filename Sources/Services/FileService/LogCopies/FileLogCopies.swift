@@ -28,7 +28,7 @@ package struct RecoveryConsent: Equatable, Sendable {
 package struct FileLogCopies {
   private let time: any TimeSource
   private let paths: [String: FilePath]
-  private let copies: [String: DiskLogCopy]
+  let copies: [String: DiskLogCopy]
   private let logger: Logger
 
   /// - Parameter paths: the directories of the disks, by their names.

@@ -51,6 +51,7 @@ public final class LogCopies: Sendable {
 
   let ends: LogEnds
   private let partitions: [(topic: CopiedTopic, partition: Partition)]
+  private let journal: Partition
   private let chunks: ChunkStore
   private let data: FilePath
   private let group: EventLoopGroup
@@ -70,6 +71,7 @@ public final class LogCopies: Sendable {
       (topic, try log.partition(of: topic))
     }
     ends = LogEnds(of: try log.partition(of: .files), on: chunks, logger: logger)
+    journal = try log.partition(PartitionID(log.partition(of: .files).id.topic.journal, 0))
     self.chunks = chunks
     self.data = data
     self.group = group
@@ -159,10 +161,35 @@ public final class LogCopies: Sendable {
 
   /// Appends the log's durable events to the current copies. They are durable there after the next sync of the chunks.
   func append() async {
+    let ends = await copiableEnds()
     await changeCurrent(where: Self.lags) { [chunks] disk, copy in
-      for index in copy.indices { try await copy[index].appendAll() }
+      for index in copy.indices { try await copy[index].appendAll(before: ends[index]) }
       chunks.includeInNextSync(disk: disk)
     }
+  }
+
+  /// The copies name no content that only the data directory has.
+  private func copiableEnds() async -> [Int64] {
+    let ends = partitions.map { $0.partition.extent().end.value }
+    await chunks.storeDeferred()
+    return ends
+  }
+
+  /// The disks on which a copy of the journal can complete the log; nil if they are too few, or lack a change of the cluster.
+  var journalDisks: [DiskInfo]? {
+    let current = state.withLock { $0.current }.filter { !Self.lags($0.value.filter { $0.topic != .files }) }
+    let disks = onlineDisks.filter { current[$0.number] != nil && !$0.isFull }
+    return disks.count < wanted ? nil : disks
+  }
+
+  /// Begins new copies of the journal after a checkpoint. Without them, each `fsync` makes a checkpoint.
+  func copies(of journal: Journal, from mark: Journal.Mark) async -> JournalCopies? {
+    await changeCurrent(where: { _ in false }) { _, _ in }
+    let isComplete = state.withLock { $0.current }.values.joined().allSatisfy {
+      $0.topic != .files || $0.end.next >= mark.topic
+    }
+    guard isComplete, let disks = journalDisks else { return nil }
+    return try? await JournalCopies(of: journal, from: mark, on: disks, in: chunks)
   }
 
   private static func lags(_ copy: Copy) -> Bool { copy.contains { $0.end.next < $0.logEnd } }
@@ -403,7 +430,7 @@ public final class LogCopies: Sendable {
 
   /// Appends a block to copies that are behind, and makes those current that have reached the end of the log.
   private func advance(_ copies: [DiskNumber: Copy]) async {
-    let ends = partitions.map { $0.partition.extent().end.value }
+    let ends = await copiableEnds()
     @Sendable func isComplete(_ copy: Copy) -> Bool {
       zip(copy, ends).allSatisfy { $0.end.next >= min($1, $0.logEnd) }
     }
@@ -459,10 +486,7 @@ public final class LogCopies: Sendable {
 
   /// The error after which the topic `files` takes no events.
   var logStop: LogError? {
-    switch partitions.first(where: { $0.topic == .files })?.partition.status {
-    case .stopped(let error), .readOnly(let error): error
-    case .open, nil: nil
-    }
+    partitions.first { $0.topic == .files }?.partition.status.error ?? journal.status.error
   }
 
   /// Marks the disks with a current copy if the log has failed a write. It may have lost the events of files that were closed,

@@ -187,9 +187,8 @@ struct TopicCopy: Sendable {
     }
   }
 
-  /// Appends the events that are durable now.
-  mutating func appendAll() async throws {
-    let limit = logEnd
+  mutating func appendAll(before limit: Int64 = .max) async throws {
+    let limit = min(limit, logEnd)
     while end.next < limit && logFailure == nil { try await appendBlock(before: limit) }
   }
 

@@ -35,7 +35,7 @@ actor SimulatedLeader {
 
   init(epoch: UInt32, in environment: Environment) async throws {
     let (pool, time) = (environment.pool, SkippingTime())
-    let domain = try NamespaceDomain(isReplicated: true)
+    let domain = try NamespaceDomain()
     try await environment.log.prepareTopic(of: domain)
     let engine = ProjectionEngine(
       ProjectionEngine.Configuration(readModels: environment.tables), log: environment.log, pool: pool,

@@ -76,6 +76,9 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
   /// INITIALIZE accepts only an empty directory in the holder's files.disk_root.
   public var isRestricted: Bool = false
 
+  /// The length of the chunk of each name.
+  public var lengths: [UInt32] = []
+
   private var _assignment: Varve_Chunk_V1_Assignment?
 
   public init() {}
@@ -98,7 +101,7 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     case probe // = 6
     /// Returns `sampled` and `corrupt`.
     case sample // = 7
-    /// Stores the content under one name, and responds when it is durable.
+    /// Stores the content under one name, or in a pack as the chunks with `lengths`, and responds when it is durable.
     case write // = 8
     /// Returns the file of one name as content.
     case read // = 9
@@ -187,6 +190,7 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     .plain(14, .uint32, MemoryLayout<Self>.offset(of: \.dataBytes)),
     .optional(15, Varve_Chunk_V1_Assignment.self, MemoryLayout<Self>.offset(of: \._assignment)),
     .plain(16, .bool, MemoryLayout<Self>.offset(of: \.isRestricted)),
+    .packed(20, .uint32, MemoryLayout<Self>.offset(of: \.lengths)),
   ])
 }
 
@@ -451,5 +455,40 @@ public struct Varve_Chunk_V1_StripeLocation: Protobuf.Message {
     .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.contentBytes)),
     .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.checksum)),
     .plain(4, .string, MemoryLayout<Self>.offset(of: \.fileID)),
+  ])
+}
+
+/// The content of a small stripe in the journal of the file system.
+public struct Varve_Chunk_V1_JournaledStripe: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var fileID: String = ""
+
+  public var stripe: UInt64 = 0
+
+  public var version: UInt64 = 0
+
+  /// The optional fields of its chunks' headers.
+  public var fields: ByteBuffer {
+    get { self._fields ?? ByteBuffer() }
+    set { self._fields = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var content: ByteBuffer {
+    get { self._content ?? ByteBuffer() }
+    set { self._content = newValue.isEmpty ? nil : newValue }
+  }
+
+  private var _fields: ByteBuffer?
+  private var _content: ByteBuffer?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.chunk.v1.JournaledStripe", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.fileID)),
+    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.stripe)),
+    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.version)),
+    .plain(4, .bytes, MemoryLayout<Self>.offset(of: \._fields)),
+    .plain(5, .bytes, MemoryLayout<Self>.offset(of: \._content)),
   ])
 }

@@ -27,6 +27,7 @@ extension CommandProcessor {
   /// A batch of decided commands, whose events may not be durable yet.
   struct DecidedBatch {
     var records: [Record] = []
+    var attachments: [ByteBuffer] = []
     var bytes = 0
     var next: Int64
     var newestTime: Int64
@@ -98,8 +99,10 @@ extension CommandProcessor {
     while true {
       attempts += 1
       do throws(EngineError) {
-        if partition.isShared { try await applyRemoteEvents() }
-        return try await attempt(commands)
+        if partition.isShared || journal != nil { try await applyRemoteEvents() }
+        guard let journal else { return try await attempt(commands) }
+        try await attempt(commands, through: journal)
+        return nil
       } catch {
         switch error {
         case .log(.conflict(let partition, let expected, let next))
@@ -246,7 +249,7 @@ extension CommandProcessor {
 
   /// An append proves that its batch was decided on all events of the cluster. A batch without events needs the barrier for that,
   /// because another node may lead by now, and a new leader's tables may lack the last events of the former one.
-  private func confirm(_ batch: DecidedBatch, in log: EventLog) async throws(EngineError) {
+  func confirm(_ batch: DecidedBatch, in log: EventLog) async throws(EngineError) {
     let end: LogOffset
     do throws(LogError) {
       try await log.passBarrier()
@@ -275,7 +278,7 @@ extension CommandProcessor {
     }
   }
 
-  private func decide(
+  func decide(
     _ commands: [PendingCommand], into batch: inout DecidedBatch, _ tables: Tables
   ) async throws(DatabaseError) {
     let position = try await follower.value.lockPosition(in: tables)
@@ -357,7 +360,9 @@ extension CommandProcessor {
       throw .inconsistent(reason: "an event cannot be encoded: \(error)")
     }
     precondition(encoded.records.count == max(newEvents.count, 1), "each event has a record")
-    if batch.bytes > 0 && batch.bytes + encoded.bytes > limits.bytesPerBatch {
+    let attachments = domain.attachments(of: pending.command)
+    let bytes = attachments.reduce(encoded.bytes) { $0 + $1.count }
+    if batch.bytes > 0 && batch.bytes + bytes > limits.bytesPerBatch {
       pending.outcome = .postponed
       batch.isFull = true
       return
@@ -373,7 +378,8 @@ extension CommandProcessor {
       batch.records.append(encoded.records[index])
       batch.next += 1
     }
-    batch.bytes += encoded.bytes
+    batch.bytes += bytes
+    batch.attachments += attachments
     batch.newestTime = now
     pending.outcome = .accepted(reply, next: batch.next, isRepeated: false)
   }

@@ -32,7 +32,7 @@ extension CommandProcessor {
     async
   {
     do {
-      try await appender.append(batch.records, at: batch.first, waitsForSync: domain.waitsForSync) {
+      try await appender.append(batch.records, at: batch.first) {
         written.send()
       }
       batch.complete(.success(()))
@@ -101,7 +101,6 @@ extension CommandProcessor {
   func awaitSync() async throws(EngineError) {
     do {
       try await pendingAppends.value.batch?.awaitOutcome().get()
-      if !domain.waitsForSync { try await overlapping?.partition.sync() }
     } catch {
       throw .log(error)
     }
@@ -112,7 +111,6 @@ extension CommandProcessor {
     follower.value.notifier.retreat()
     do {
       try await batch.awaitOutcome().get()
-      if !domain.waitsForSync { try await overlapping?.partition.sync() }
     } catch {
       throw .log(error)
     }
@@ -207,4 +205,6 @@ final class PendingAppends {
   var lost: BatchInFlight?
   /// The error of the lost batch.
   var failure: LogError?
+  /// Asks for the flush of the entries in a journal.
+  var flushTimer: Task<Void, Never>?
 }

@@ -58,8 +58,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     var refusal: EngineError?
     /// The offset after the last event known to be appended by other processes.
     var remoteEnd: Int64 = 0
-    /// True after a failure to track those events, until the processor has tried to read them itself.
-    var hasLostTrack = false
+    /// True if the processor is to catch up with the whole log: when a flush is due, or after a failure to track those events.
+    var mustRecheck = false
     var isClosing = false
   }
 
@@ -79,6 +79,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   let follower: ThreadConfined<PartitionApplier<Decider>>
   /// The local partition if batches may overlap; nil if each batch is synced before the next is decided.
   let overlapping: LocalPartitionAppender?
+  let journal: Journal?
   /// The log, if it is part of a cluster.
   let replicated: EventLog?
   /// Nil unless every node of that cluster may decide commands.
@@ -91,7 +92,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
 
   init(
     _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionApplier<Decider>,
-    lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, overlaps: Bool, replicated: EventLog? = nil,
+    lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, overlaps: Bool, journal: Journal?, replicated: EventLog? = nil,
     sharedPositions: SharedPositions? = nil, time: any TimeSource, random: any RandomSource, logger: Logger,
     metrics: ProjectionCounts, lastLoss: @escaping @Sendable () -> Int64
   ) {
@@ -100,6 +101,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     self.domain = domain
     self.partition = partition
     self.limits = limits
+    self.journal = journal
     self.replicated = replicated
     self.sharedPositions = sharedPositions
     self.time = time
@@ -151,7 +153,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       let (batch, hasRemoteEvents, isClosing) = state.withLock { state in
         state.earlyCommands = []
         return (
-          state.commandQueue.take(limits.commandsPerBatch), state.remoteEnd > next || state.hasLostTrack,
+          state.commandQueue.take(limits.commandsPerBatch), state.remoteEnd > next || state.mustRecheck,
           state.isClosing
         )
       }
@@ -160,7 +162,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       if hasRemoteEvents || pendingAppends.value.failure != nil { return [] }
       await suspend { (waiter: Waiter<Void>) in
         let mustWait = state.withLock { state in
-          if !state.commandQueue.isEmpty || state.isClosing || state.remoteEnd > next || state.hasLostTrack {
+          if !state.commandQueue.isEmpty || state.isClosing || state.remoteEnd > next || state.mustRecheck {
             return false
           }
           state.idle = waiter
@@ -197,6 +199,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       partition.isShared ? follower.value.store.loop.spawn { await self.observeRemoteEnd() } : nil
     await decide()
     do {
+      if let journal { try await release(journal) }
       try await awaitSync()
     } catch {
       // The log reports its own failure.
@@ -249,13 +252,17 @@ final class CommandProcessor<Decider: Domain>: Sendable {
         logger.warning(
           "log subscription failed",
           ["partition": .string(partition.id.description), "cause": .error(error)])
-        state.withLock { state in
-          state.hasLostTrack = true
-          return state.idle.take()
-        }?.resume()
+        recheckLog()
         do { try await time.sleep(for: Self.observingPause) } catch { return }
       }
     }
+  }
+
+  func recheckLog() {
+    state.withLock { state in
+      state.mustRecheck = true
+      return state.idle.take()
+    }?.resume()
   }
 
   /// The delay before resubscribing after a failure.
@@ -263,6 +270,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
 
   /// Catches up with the log for the first time. Afterwards `run` takes over on the store's event loop.
   func begin() async {
+    journal?.writer.withLock { $0 = self }
     await follower.value.store.loop.run { [self] in
       do throws(EngineError) {
         try await catchUp()
@@ -275,7 +283,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
 
   /// Applies the events that other processes are known to have appended, or all if that is not known.
   func applyRemoteEvents() async throws(EngineError) {
-    let end = state.withLock { exchange(&$0.hasLostTrack, with: false) ? nil : $0.remoteEnd }
+    let end = state.withLock { exchange(&$0.mustRecheck, with: false) ? nil : $0.remoteEnd }
     try await awaitSync()
     try await catchUp(through: end)
   }
@@ -285,6 +293,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   func catchUp(through end: Int64? = nil) async throws(EngineError) {
     let follower = follower.value
     do throws(EngineError) {
+      if let journal { return try await catchUp(through: end, with: journal) }
       if let sharedPositions { return try await catchUp(through: end ?? .max, after: sharedPositions) }
       if let end { try await follower.catchUp(through: end) } else { try await follower.catchUp() }
     } catch {

@@ -62,7 +62,7 @@ package struct EncodedCommand {
   }
 
   /// Estimates the size of a record in a batch from above.
-  private static func byteCount(_ record: Record) -> Int {
+  static func byteCount(_ record: Record) -> Int {
     var bytes = 32 + (record.key?.count ?? 0) + (record.value?.count ?? 0)
     for header in record.headers { bytes += 12 + header.key.utf8.count + (header.value?.count ?? 0) }
     return bytes

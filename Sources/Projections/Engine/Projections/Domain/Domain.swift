@@ -14,9 +14,12 @@ public protocol Domain: Projection {
   associatedtype Reply: Message
   associatedtype DomainError: Error, Sendable, Equatable
 
-  /// False if replies need not wait for the log's sync. A power failure may then lose the last commands; a crash of the
-  /// process does not.
-  var waitsForSync: Bool { get }
+  /// True if commands pass through a `Journal`, and the tables commit in groups. On a single node a power failure may then lose the last
+  /// commands; a crash of the process does not. Such a domain has one partition, and no other writer.
+  var hasJournal: Bool { get }
+
+  /// Returns bytes that the journal makes durable together with the events of a command, and that never enter the topic.
+  func attachments(of command: Command) -> [ByteBuffer]
 
   /// Returns the ordering key of a command. Commands with the same key are decided in order, and keys are
   /// served fairly.
@@ -42,7 +45,9 @@ public protocol Domain: Projection {
 }
 
 extension Domain {
-  public var waitsForSync: Bool { true }
+  public var hasJournal: Bool { false }
+
+  public func attachments(of command: Command) -> [ByteBuffer] { [] }
 
   public func dependsOnKeyAlone(_ command: Command) -> Bool { false }
 

@@ -17,6 +17,7 @@ final class ActiveReadModel: Sendable {
   let loop: EventLoop
   let skips: SkippedEvents
   let gaps: GapRule
+  let journal: Journal?
   /// The log, if it is part of a cluster.
   let replicated: EventLog?
   /// True if clients use the tables on every node of the cluster.
@@ -39,9 +40,9 @@ final class ActiveReadModel: Sendable {
 
   init(
     _ storage: Storage, positions: Positions, initialEnds: [PartitionID: LogOffset],
-    topicID: UUID?, skips: SkippedEvents, gaps: GapRule, replicated: EventLog? = nil, time: any TimeSource
-  ) {
-    self.replicated = replicated
+    topicID: UUID?, skips: SkippedEvents, gaps: GapRule, log: EventLog, hasJournal: Bool, time: any TimeSource
+  ) throws(EngineError) {
+    replicated = log.replicated
     self.initialEnds = initialEnds
     self.topicID = topicID
     current = LockedValue(storage)
@@ -50,6 +51,13 @@ final class ActiveReadModel: Sendable {
     self.gaps = gaps
     self.time = time
     notifiers = positions.mapValues { PositionNotifier($0, time: time) }
+    do {
+      journal = try (hasJournal ? notifiers.first : nil).map { only throws(LogError) in
+        try Journal(of: log.partition(only.key), in: log, notifier: only.value)
+      }
+    } catch {
+      throw .log(error)
+    }
     lifeCycle.record(storage.isObserved ? .observed : .opened)
   }
 
@@ -112,7 +120,7 @@ final class ActiveReadModel: Sendable {
     _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
     if replicated != nil { try await passBarrier() }
-    if let position {
+    if let position, position.partition != journal?.topic.id || position.next.value > journal?.end ?? 0 {
       guard let notifier = notifiers[position.partition] else { throw .foreignPosition(position) }
       if !acceptsOutdated, notifier.causeOfMissing?.hidesEvents == true { try requireCurrent() }
       guard await notifier.wait(for: position.next.value, timeout: timeout) else {
@@ -122,6 +130,13 @@ final class ActiveReadModel: Sendable {
     }
     // Before the snapshot is taken, since the tables may catch up right after it.
     if !acceptsOutdated { try requireCurrent() }
+    do {
+      if let journal, let output = try await journal.query(isBrief: isBrief, on: loop, body) { return output }
+    } catch {
+      lifeCycle.note(error)
+      guard case .database(let cause) = error else { throw .outdated(partitions[0], cause: error) }
+      throw .database(cause)
+    }
     while true {
       let store = store
       let output: Output

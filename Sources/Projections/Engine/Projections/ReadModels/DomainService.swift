@@ -149,10 +149,8 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     return processors[domain.partition(of: command, among: processors.count)]
   }
 
-  /// Waits until the events of all accepted commands are durable: for domains whose replies don't wait for that.
-  public func sync() async throws(LogError) {
-    for processor in state.withLock({ $0.processors }) { try await processor.overlapping?.partition.sync() }
-  }
+  /// Nil unless the domain has one.
+  public var journal: Journal? { tables.journal }
 
   /// Runs `body`, which appends events to the domain's topic itself, and then applies them. Commands wait meanwhile, and queries
   /// go on. `body` must leave no append unfinished, even if it throws.

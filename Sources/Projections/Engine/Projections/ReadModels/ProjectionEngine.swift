@@ -174,7 +174,7 @@ public final class ProjectionEngine: Sendable {
     let overlaps = !partition.isShared && !tables.store.isShared && tables.partitions.count == 1
     return CommandProcessor(
       domain, of: partition, following: follower, lifeCycle: tables.lifeCycle, limits: limits,
-      overlaps: overlaps,
+      overlaps: overlaps && tables.journal == nil, journal: tables.journal,
       replicated: tables.replicated, sharedPositions: sharedPositions, time: time, random: random,
       logger: logger,
       metrics: metrics.counts(of: domain.name), lastLoss: lastLoss(in: domain.topic))
@@ -271,10 +271,10 @@ public final class ProjectionEngine: Sendable {
       }
       try check.requireEvents(after: positions)
       let skips = try await SkippedEvents.load(of: projection.name, from: log.events)
-      return ActiveReadModel(
+      return try ActiveReadModel(
         storage, positions: positions,
         initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
-        gaps: check.gapRule, replicated: log.replicated, time: time)
+        gaps: check.gapRule, log: log, hasJournal: (projection as? any Domain)?.hasJournal == true, time: time)
     } catch let failure {
       // The original error is more relevant.
       do {
@@ -327,7 +327,7 @@ public final class ProjectionEngine: Sendable {
     if let error = statuses.compactMap(\.lastError).first { return error }
     // A domain learns of a failed partition only with its next command.
     for partition in log.partitions
-    where statuses.contains(where: { $0.partition == partition.id }) {
+    where statuses.contains(where: { $0.partition == partition.id || (try? $0.partition.topic.journal) == partition.id.topic }) {
       switch partition.status {
       case .open: continue
       case .stopped(let error), .readOnly(let error): return .log(error)

@@ -62,6 +62,11 @@ package final class ViewReader: Sendable {
         throw .outdated(partitions[0], cause: .log(error))
       }
     }
+    if let journal = tables.journal {
+      do { goals.append(try await journal.acknowledgedPosition()) } catch {
+        throw .outdated(partitions[0], cause: error.engineError)
+      }
+    }
     let deadline = tables.time.monotonic.advanced(by: timeout)
     for goal in goals.sorted(by: { $0.next > $1.next })
     where await !wait(for: goal, timeout: deadline.since(min(tables.time.monotonic, deadline))) {

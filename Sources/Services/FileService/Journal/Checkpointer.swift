@@ -1,0 +1,170 @@
+import Chunks
+import Core
+import Database
+import Disk
+import FileInterface
+import Log
+import Namespace
+import Observability
+import Projections
+import Runtime
+
+/// Moves committed changes from the journal to their final places, and removes the chunks that they have replaced.
+///
+/// 1. Entries leave the journal, and its copies, only when their content is in durable chunks and their events are in the copies of the log.
+/// 2. A power failure may lose the end of the journal, so replaced chunks are kept until a checkpoint has covered their replacement.
+final class Checkpointer: Sendable {
+  private struct State {
+    var syncedOffset: Int64 = 0
+    
+    /// That of the last checkpoint which has stored all content.
+    var completeMark: Journal.Mark?
+    /// Nil if the next `fsync` needs a checkpoint. Used under `syncing`.
+    var journalCopies: JournalCopies?
+    /// The numbers of the last checkpoint that has begun, and of the last that has succeeded.
+    var begun = 0
+    var succeeded = 0
+  }
+
+  let journal: Journal
+  private let namespace: DomainService<NamespaceDomain>
+  private let chunks: ChunkStore
+  private let logCopies: LogCopies?
+  private let garbage: GarbageQueue
+  private let logger: Logger
+  private let state = LockedValue(State())
+  /// Held during a sync. The callers that wait share the next one.
+  private let syncing = AsyncMutex()
+  private let running = AsyncMutex()
+
+  init(
+    namespace: DomainService<NamespaceDomain>, chunks: ChunkStore, logCopies: LogCopies?,
+    garbage: GarbageQueue, logger: Logger
+  ) {
+    guard let journal = namespace.journal else { preconditionFailure("the namespace has a journal") }
+    (self.journal, self.namespace, self.chunks) = (journal, namespace, chunks)
+    (self.logCopies, self.garbage, self.logger) = (logCopies, garbage, logger)
+  }
+
+  var end: Int64 { journal.end }
+
+  /// The events before this offset survive a power failure.
+  var syncedOffset: Int64 { state.withLock { $0.syncedOffset } }
+
+  /// Syncs the journal and its copies in one round. Returns false if a checkpoint has to take the place of the copies.
+  func syncJournal() async -> Bool {
+    if chunks.isInCluster { return true }
+    let needed = end
+    await syncing.lock()
+    defer { syncing.unlock() }
+    if state.withLock({ $0.syncedOffset >= needed && $0.journalCopies != nil }) { return true }
+    guard let copies = state.withLock({ $0.journalCopies.take() }), logCopies?.journalDisks?.map(\.number) == copies.numbers else { return false }
+    let end = end
+    async let appended = append(to: copies)
+    // The checkpoint reports a failure, or recovers from it.
+    guard (try? await journal.sync()) != nil, let copies = await appended else { return false }
+    state.withLock { ($0.journalCopies, $0.syncedOffset) = (copies, end) }
+    return true
+  }
+
+  private func append(to copies: JournalCopies) async -> JournalCopies? {
+    var copies = copies
+    do { return try await copies.append() ? copies : nil } catch {
+      logger.debug("journal not copied", ["cause": .error(error)])
+      return nil
+    }
+  }
+
+  /// Makes a checkpoint: all that was committed becomes durable in the log, its copies and the chunks.
+  func sync() async throws(FileOperationError) {
+    let running = state.withLock { $0.begun }
+    await syncing.lock()
+    defer { syncing.unlock() }
+    if state.withLock({ $0.succeeded > running }) { return }
+    state.withLock { ($0.begun, $0.journalCopies) = ($0.begun + 1, nil) }
+    let mark = try await syncLog()
+    let isStored = await chunks.storeDeferred()
+    await logCopies?.append()
+    await chunks.sync()
+    let copies = isStored ? await logCopies?.copies(of: journal, from: mark) : nil
+    state.withLock { state in
+      (state.succeeded, state.syncedOffset,  state.journalCopies) = (state.begun, mark.topic, copies)
+      if isStored { state.completeMark = mark }
+    }
+  }
+
+  @discardableResult
+  func syncLog() async throws(FileOperationError) -> Journal.Mark {
+    do { return try await journal.flush() } catch {
+      await logCopies?.markFailure()
+      if error == .log(.notLeader) { throw FileOperationError(.interrupted, "\(error)") }
+      throw FileOperationError(error.isOutOfSpace ? .noSpace : .inputOutput, "\(error)")
+    }
+  }
+
+  /// Makes a checkpoint if anything has changed, and removes the chunks that a power failure can no longer bring back.
+  func run() async {
+    await running.lock()
+    defer { running.unlock() }
+    let (entries, end) = (garbage.takeAll(), end)
+    if entries.isEmpty && state.withLock({ $0.completeMark?.topic }) == end {
+      // A file whose commit keeps failing may have stripes that wait for a sync.
+      await chunks.sync()
+      // The copies may still lack a change of the cluster.
+      await logCopies?.flush()
+      return await trim()
+    }
+    let unheld: [StoredStripe]
+    do {
+      // This comes first, so that the sync covers the event by which the last holder of a stripe has given it up.
+      unheld = try await self.unheld(entries)
+      try await sync()
+    } catch {
+      if !Task.isCancelled {
+        logger.error("syncing the disks failed", ["cause": .describing(error)])
+      }
+      return garbage.add(entries)
+    }
+    await logCopies?.ends.record(end)
+    chunks.forgetDeferred(unheld)
+    await chunks.remove(unheld)
+    await trim()
+  }
+
+  private func trim() async {
+    guard let mark = state.withLock({ $0.completeMark }) else { return }
+    do { try await journal.trim(before: mark) } catch {
+      // The log reports its own failures, and the next checkpoint tries again.
+      logger.debug("journal not trimmed", ["cause": .error(error)])
+    }
+  }
+
+  /// Leaves out the stripes that a copy or a snapshot still has. The last of these queues them again.
+  private func unheld(_ stripes: [StoredStripe]) async throws(FileOperationError) -> [StoredStripe] {
+    if stripes.isEmpty { return [] }
+    do {
+      return try await namespace.read(isBrief: false, acceptsOutdated: true) { tables throws(DatabaseError) in
+        var unheld: [StoredStripe] = []
+        for stripe in stripes
+        where try await NamespaceQueries(tables).holder(
+          of: stripe.fileID, index: stripe.index, version: stripe.version) == nil
+        {
+          unheld.append(stripe)
+        }
+        return unheld
+      }
+    } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+  }
+}
+
+extension FileOperationError {
+  init(_ error: CommandError<FileOperationError>) {
+    switch error {
+    case .refused(let refusal): self = refusal
+    case .unavailable(let cause, _) where cause.isOutOfSpace: self.init(.noSpace, "\(error)")
+    default: self.init(.inputOutput, "\(error)")
+    }
+  }
+}

@@ -1,0 +1,85 @@
+import Chunks
+import Core
+import Database
+import Disk
+import FileInterface
+import Namespace
+import Observability
+import Projections
+import Protobuf
+
+/// Small content on its way from the journal to the disks. The journal keeps the content of a stripe until all its chunks are durable, or
+/// until no file has the stripe any more.
+struct JournaledContent {
+  private let service: FileService
+  private var chunks: ChunkStore { service.chunks }
+
+  init(_ service: FileService) { self.service = service }
+
+  /// Takes over the content that an earlier run or leader has left. It precedes every checkpoint and every read.
+  func load() async throws(FileOperationError) {
+    try await service.checkpointer.syncLog()
+    do {
+      try await service.checkpointer.journal.read { _, entry in
+        for attachment in entry.attachments {
+          let journaled = try JournaledStripe(serializedBytes: attachment)
+          guard let file = UUID(journaled.fileID),
+            let listed = try await holder(of: file, index: journaled.stripe, version: journaled.version)
+          else { continue }
+          chunks.resume(journaled, as: service.location(of: listed.stripe, in: listed.file))
+        }
+      }
+    } catch {
+      throw FileOperationError(.inputOutput, "reading the journal failed: \(error)")
+    }
+  }
+
+  /// Stores all deferred stripes. A stripe whose disk has failed since its commit is encoded again for the other disks.
+  func store() async {
+    if await chunks.storeDeferred() { return }
+    do {
+      _ = try await service.map(chunks.failedStripes) { stripe throws(FileOperationError) in try await replace(stripe) }
+    } catch {
+      // The health reports these stripes, and the next checkpoint tries again.
+      service.logger.warning("storing small files failed", ["cause": .error(error)])
+    }
+  }
+
+  private func replace(_ stripe: StoredStripe) async throws(FileOperationError) {
+    let isOpen = service.state.withLock { state in
+      state.wholeFiles[stripe.fileID] != nil || state.files.values.contains { $0.fileID == stripe.fileID }
+    }
+    // A command whose outcome was unknown is in the tables after this.
+    try await service.checkpointer.syncLog()
+    guard let listed = try await holder(of: stripe.fileID, index: stripe.index, version: stripe.version) else {
+      if !isOpen { service.garbage.add([stripe]) }
+      return
+    }
+    _ = try await Repairer(service).replace(listed) { version throws(FileOperationError) in
+      do throws(ChunkError) {
+        return try await chunks.recode(stripe, version: version, stripeBytes: listed.file.stripeBytes)
+      } catch {
+        throw FileOperationError(error)
+      }
+    }
+  }
+
+  private func holder(of file: UUID, index: UInt64, version: UInt64) async throws(FileOperationError)
+    -> ListedStripe?
+  {
+    try await service.read { queries throws(DatabaseError) in
+      try await queries.stripe(of: file, index: index, version: version)
+    }
+  }
+
+  /// Makes all commits survive a power failure, and the loss of the data directory. Throws if the disks refuse content of `file`.
+  func sync(_ file: OpenFile? = nil) async throws(FileOperationError) {
+    if await service.checkpointer.syncJournal() { return }
+    await store()
+    try await service.checkpointer.sync()
+    for stripe in chunks.failedStripes where stripe.fileID == file?.fileID {
+      if try await holder(of: stripe.fileID, index: stripe.index, version: stripe.version) == nil { continue }
+      throw FileService.tooFewDisks
+    }
+  }
+}
