@@ -1,3 +1,4 @@
+public import Core
 import Disk
 import Runtime
 

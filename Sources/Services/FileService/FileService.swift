@@ -290,13 +290,13 @@ public final class FileService: Sendable {
   ///
   /// - Parameter isBrief: false if it may read many rows.
   func read<Output: Sendable>(
-    isBrief: Bool = true,
+    isBrief: Bool = true, isScan: Bool = false,
     _ query: @escaping @Sendable (NamespaceQueries) async throws(DatabaseError) -> Output
   ) async throws(FileOperationError) -> Output {
     await recordCreationIfPossible()
     do {
-      // Files stay readable on a full disk: `submit` confirms no change that the tables lack.
-      return try await namespace.read(isBrief: isBrief, acceptsOutdated: true) {
+      // Files stay readable on a full disk.
+      return try await namespace.read(isBrief: isBrief, isScan: isScan, acceptsOutdated: true) {
         tables throws(DatabaseError) in
         try await query(NamespaceQueries(tables))
       }
@@ -313,7 +313,7 @@ public final class FileService: Sendable {
   ) async throws(FileOperationError) -> Output {
     do { try await scanning.acquire() } catch { throw FileOperationError(.interrupted) }
     defer { scanning.release() }
-    return try await read(isBrief: false, query)
+    return try await read(isBrief: false, isScan: true, query)
   }
 
   func inode(_ number: InodeNumber) async throws(FileOperationError) -> StoredInode {

@@ -6,6 +6,7 @@ import FilesProtocol
 import Log
 import Namespace
 import Node
+import Projections
 
 /// A header has no checksum in version 1, so it is also parsed without the data, whose checksum the fuzzer rarely finds.
 let chunkFileFuzz = FuzzTarget(name: "chunk-file") { bytes in
@@ -61,6 +62,12 @@ let wormFSConfigurationFuzz = FuzzTarget(name: "wormfs-configuration") { bytes i
 let logCopyFuzz = FuzzTarget(name: "log-copy") { bytes in
   let (input, half) = (ByteBuffer(copying: bytes), bytes.count / 2)
   if let end = LogEnd(parsing: input) { law(end.encoded == input, "the end of the log has one encoding") }
+  // The fuzzer rarely finds the checksum of a frame.
+  for file in [input, JournalCopies.frame(input, after: LogEnd(next: 1, checksum: 0, milliseconds: 0))] {
+    for entry in JournalCopies.parse(file)?.entries ?? [] {
+      law(entry.next - entry.first == entry.events.count, "an entry has an event for each of its offsets")
+    }
+  }
   let copies = [input.slice(from: 0, count: half), input.slice(from: half, count: input.count - half)]
   var merger = CopyMerger(segments: [[0], [0]], logEnd: 0)
   for index in merger.due { merger.load(copies[index], ofCopy: index) }

@@ -1,16 +1,19 @@
 import Chunks
 import Core
 import Disk
+import DomainTestKit
 import FileInterface
 import FilesTestKit
+import Log
 import Namespace
 import Runtime
 import SimulatedDisk
 import Testing
 
 @testable import FileService
+@testable import Projections
 
-@Suite("Chunks are durable before their event") struct DurabilityTests {
+@Suite("Content is durable no later than its event") struct DurabilityTests {
   private static let client = UUID(high: 0, low: 1)
   private static let (old, new) = (ByteBuffer("old"), ByteBuffer([UInt8](repeating: 7, count: 20_500)))
 
@@ -65,5 +68,60 @@ import Testing
       #expect(report.issues.isEmpty)
     }
     try await fixture.expect(failing == 1 ? Self.new : Self.old, in: "file")
+  }
+
+  private func packingFixture(_ kind: StoreKind = .sqlite, disks: Int) throws -> FileServiceFixture {
+    let fixture = try FileServiceFixture(stripeBytes: 1 << 20, disks: disks, kind)
+    fixture.configureStore = { $0.packsChunks = true }
+    return fixture
+  }
+
+  @Test(arguments: StoreKind.tested)
+  func `small files share one write to each disk, and their content leaves the log`(kind: StoreKind) async throws {
+    let fixture = try packingFixture(kind, disks: 3)
+    try await fixture.withService { service in
+      let (client, journal) = (service.connect(as: Self.client), try service.checkpointer.journal.partition)
+      for number in 0..<20 { try await client.write(Self.new, as: "\(number)") }
+      #expect(service.chunks.transfers.values.map(\.writes) == [0, 0, 0])
+      await service.checkpoint()
+      #expect(service.chunks.transfers.values.map(\.writes) == [1, 1, 1])
+      #expect(journal.extent().first == journal.nextOffset)
+      #expect(service.checkpointer.journal.topic.storedBytes < Self.new.count)
+    }
+    try await fixture.expect(Self.new, in: "19")
+  }
+
+  @Test(arguments: [1, 3])
+  func `small content outlasts the failure of its disks, also across a restart`(failing: Int) async throws {
+    let fixture = try packingFixture(disks: 3)
+    try await fixture.withService { service in
+      let client = service.connect(as: Self.client)
+      let handle = try await write("file", with: client)
+      try await service.commit(#require(service.state.withLock { $0.files.values.first }))
+      for disk in 1...failing {
+        fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [.write], of: .inside(FilePath(fixture.disk(disk)))))
+      }
+      #expect(await ((try? client.sync(handle)) != nil) == (failing == 1))
+      await service.checkpoint()
+      #expect(await RedundancyMonitor(service).problems().contains { $0.contains("in the journal") } == (failing == 3))
+    }
+    fixture.files.faults.removeAll()
+    // The first start empties the journal.
+    for _ in 1...2 { try await fixture.expect(Self.new, in: "file") }
+  }
+
+  /// Each entry has two events, and is named by its first offset. The tables end at 2, and the topic at 4.
+  @Test(arguments: [
+    ([0, 2, 4, 6], [2, 4, 6]), ([6, 8], []), ([4, 8, 10], [4]), ([6, 4], [4]), ([4, 6, 8, 6], [4, 6]),
+    ([8, 4, 6, 8], [4, 6, 8]),
+  ] as [([Int64], [Int64])])
+  func `a start takes the entries that continue the log`(journal: [Int64], taken: [Int64]) throws {
+    var pending = PendingEntries()
+    for (offset, first) in zip(Int64(0)..., journal) {
+      let entry = try JournalEntry([Record(value: Self.old), Record(value: Self.old)], at: first, attachments: [])
+      pending.adopt(entry, at: offset, tablesEnd: 2, topicEnd: 4)
+    }
+    #expect(pending.all.map(\.entry.first) == taken)
+    #expect(pending.appends(from: 4, bytesMaximum: 1).map(\.first) == taken.filter { $0 >= 4 })
   }
 }

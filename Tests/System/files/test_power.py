@@ -372,6 +372,39 @@ def test_closed_files_that_a_failed_log_has_lost_can_be_salvaged(folder):
         assert node.salvage() == {"complete": {new, new[1:]}}
 
 
+@pytest.mark.needs("loop")
+def test_a_synced_block_costs_twelve_times_its_size_and_survives_the_data_directory(folder):
+    disk, blocks = LoopDisk(folder / "all", 1 << 30), [randbytes(4096) for _ in range(600)]
+    (disk.path / "mnt").mkdir()
+    settings = SETTINGS | {"files.data_chunks": 4, "files.parity_chunks": 2, "files.stripe": 1 << 20}
+    node = stop_timed_syncs(FilesNode.with_disks(disk.path, 6, settings)).start()
+    path, device = disk.path / "mnt/file", disk.path.stat().st_dev
+
+    def stored():
+        node.files("snapshot", "create", f"checkpoint-{os.urandom(4).hex()}")
+        disk.sync()
+        return 512 * int(read(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").split()[6])
+
+    def write_blocks(numbers):
+        with open(path, "r+b", 0) as file:
+            for number in numbers:
+                os.pwrite(file.fileno(), blocks[number], number << 16)
+                os.fsync(file.fileno())
+
+    with_fsync(path, b"x" * (len(blocks) << 16))
+    before = stored()
+    write_blocks(range(590))
+    assert (stored() - before) / (590 * 4096) <= 12
+    write_blocks(range(590, 600))
+    node.kill()
+    watchdog.abort_mounts(disk.path / "mnt")
+    for lost in ("data", "d0", "d1"):
+        shutil.rmtree(disk.path / lost)
+    node.recover()
+    assert node.start().retrieve("/file") == b"".join(block.ljust(1 << 16, b"x") for block in blocks)
+    node.stop()
+
+
 # Crashes and remote mounts
 
 

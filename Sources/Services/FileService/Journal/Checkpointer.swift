@@ -143,7 +143,7 @@ final class Checkpointer: Sendable {
   private func unheld(_ stripes: [StoredStripe]) async throws(FileOperationError) -> [StoredStripe] {
     if stripes.isEmpty { return [] }
     do {
-      return try await namespace.read(isBrief: false, acceptsOutdated: true) { tables throws(DatabaseError) in
+      return try await namespace.read(isScan: true, acceptsOutdated: true) { tables throws(DatabaseError) in
         var unheld: [StoredStripe] = []
         for stripe in stripes
         where try await NamespaceQueries(tables).holder(

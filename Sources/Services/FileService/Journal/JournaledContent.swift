@@ -7,6 +7,7 @@ import Namespace
 import Observability
 import Projections
 import Protobuf
+import Runtime
 
 /// Small content on its way from the journal to the disks. The journal keeps the content of a stripe until all its chunks are durable, or
 /// until no file has the stripe any more.

@@ -27,7 +27,7 @@ extension CommandProcessor: Journal.Writer {
     metrics.batchCommands.observe(UInt64(commands.count))
     if pendingAppends.value.flushTimer != nil { return }
     pendingAppends.value.flushTimer = store.loop.spawn { [self] in
-      do { try await time.sleep(for: Journal.flushDelay) } catch { return }
+      do { try await time.sleep(for: journal.flushDelay) } catch { return }
       recheckLog()
     }
   }

@@ -29,13 +29,16 @@ public final class Journal: Sendable {
     var open: (tables: Tables, store: Store)?
   }
 
-  /// The time for which consumers and followers may lack an event.
-  static let flushDelay = Duration.milliseconds(500)
+  /// The time for which consumers and followers may lack an event: half a second, unless the topic of a single node has another
+  /// `flush_interval`.
+  var flushDelay: Duration { log.replicated == nil ? topic.settings.flushInterval / 2 : .milliseconds(500) }
 
   private static let settings = {
     var settings = TopicSettings()
     (settings.segmentBytes, settings.segmentAge) = (16 << 20, .seconds(600))
     (settings.recordBytesMaximum, settings.batchBytesMaximum) = (5 << 20, 6 << 20)
+    // Each flush syncs the journal.
+    settings.flushInterval = .seconds(3600)
     return settings
   }()
 
@@ -208,14 +211,14 @@ public final class Journal: Sendable {
 
   /// Runs a query in the open transaction. Returns nil if the committed tables have all acknowledged events.
   ///
-  /// - Parameter isBrief: false for a query that would hold up commands, and therefore asks for a flush.
+  /// - Parameter isScan: true for a query that would hold up commands for long, and therefore asks for a flush.
   func query<Output: Sendable>(
-    isBrief: Bool, on loop: EventLoop,
+    isBrief: Bool, isScan: Bool, on loop: EventLoop,
     _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(EngineError) -> Output? {
     guard hasPendingEvents else { return nil }
     // The processor reports a failed flush. The tables stay readable, as on a full disk.
-    if !isBrief, (try? await flush()) != nil { return nil }
+    if isScan, (try? await flush()) != nil { return nil }
     await transactionMutex.lock()
     defer { transactionMutex.unlock() }
     guard hasPendingEvents else { return nil }

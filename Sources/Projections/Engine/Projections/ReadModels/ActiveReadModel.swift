@@ -115,7 +115,7 @@ final class ActiveReadModel: Sendable {
   /// Runs a query on a snapshot that includes everything before `position`. Returns once the snapshot's
   /// content is durable.
   func read<Output: Sendable>(
-    atLeast position: ConsistencyToken?, timeout: Duration, isBrief: Bool = false,
+    atLeast position: ConsistencyToken?, timeout: Duration, isBrief: Bool = false, isScan: Bool = false,
     acceptsOutdated: Bool = false,
     _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
@@ -131,7 +131,7 @@ final class ActiveReadModel: Sendable {
     // Before the snapshot is taken, since the tables may catch up right after it.
     if !acceptsOutdated { try requireCurrent() }
     do {
-      if let journal, let output = try await journal.query(isBrief: isBrief, on: loop, body) { return output }
+      if let journal, let output = try await journal.query(isBrief: isBrief, isScan: isScan, on: loop, body) { return output }
     } catch {
       lifeCycle.note(error)
       guard case .database(let cause) = error else { throw .outdated(partitions[0], cause: error) }
