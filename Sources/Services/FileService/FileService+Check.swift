@@ -39,6 +39,9 @@ extension FileService {
       (last, only) = (StripeID(inode: InodeNumber(inode.rawValue - 1), index: .max), inode)
     }
     for issue in try await diskIssues(repairs: options.repairs) { await add(issue) }
+    // The check covers the latest changes. The health reports a log that fails.
+    await JournaledContent(self).store()
+    _ = try? await checkpointer.syncLog()
     if options.repairs && state.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(self).run() }
     if let logCopies, only == nil {
       for issue in try await logCopies.check(reads: options.depth != .quick, repairs: options.repairs) {

@@ -48,7 +48,7 @@ extension FileService {
         logger.warning("recording the stop failed", ["cause": .error(error)])
       }
     }
-    await logCopies?.flush()
+    await checkpointer.run()
   }
 
   /// Clients may still know inodes whose creation the log has lost. With the same numbers, new files would get their writes.

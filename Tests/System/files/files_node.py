@@ -120,6 +120,10 @@ class FilesNode(Node):
         files = {path for path in upper + entries_of(upper) if path.endswith(".dat")}
         return sorted(files.union(packed_chunks(f"{self.folder}/{disk}")))
 
+    def store_chunks(self):
+        """Moves small content from the journal into chunks, and the events into the copies of the log. Replaced chunks stay."""
+        self.files("verify", code=None)
+
     def replace_disks(self, *names):
         """Puts empty disks in the place of lost ones, and waits for their chunks."""
         for name in names:

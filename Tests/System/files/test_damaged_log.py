@@ -5,7 +5,9 @@ import shutil
 import pytest
 
 from ..faults.test_flipped_bits import RECORD, flip_batch, segment
+from . import watchdog
 from .files_node import BAD_DATA, DATA_LOST, USAGE, FilesNode
+from .test_power import with_fsync
 
 FILES = {"/first": b"first", "/second": b"second"}
 
@@ -41,6 +43,22 @@ def test_recover_mends_what_a_repair_would_give_up(node, topic, batch):
     node.recover()
     assert contents(node) == FILES
     assert list(node.folder.glob("d?/log-copy/*aside*")) == []
+
+
+@pytest.mark.needs("root", "fuse")
+def test_recover_takes_a_damaged_entry_of_the_journal_from_its_copies(node):
+    node.settings |= {"files.checkpoint_interval": "1h", "files.mounts": ["mnt"]}
+    (node.folder / "mnt").mkdir()
+    node.start()
+    synced = {f"/{number}": b"content %d" % number for number in range(4)}
+    for path, content in synced.items():
+        with_fsync(f"{node.folder}/mnt{path}", content)
+    node.kill()
+    watchdog.abort_mounts(node.folder / "mnt")
+    [entries] = [path for path in node.data.glob("log/varve.journal.files-0/*.log") if b"content 2" in path.read_bytes()]
+    entries.write_bytes(entries.read_bytes().replace(b"content 2", b"content 7"))
+    node.recover()
+    assert contents(node) == FILES | synced
 
 
 def test_events_after_the_end_of_the_copies_are_kept(node):

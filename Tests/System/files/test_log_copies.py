@@ -151,7 +151,8 @@ def test_a_recovery_names_the_salvage_for_what_was_written_after_the_last_sync(f
         os.rename(mount / "first name", mount / "renamed")
         os.unlink(mount / "deleted")
         fsync(mount)
-        write(mount / "later", b"later")
+        # Less content would only be in the journal.
+        write(mount / "later", b"later" * 20_000)
         node.kill()
         lose(folder, "data")
         since = re.search(r"varve files salvage DIRECTORY --since (\S+)", node.command("recover", "--yes").stderr)[1]
@@ -159,7 +160,7 @@ def test_a_recovery_names_the_salvage_for_what_was_written_after_the_last_sync(f
         assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == files
         node.verify_and_stop()
         # One disk may have got none of these few chunks.
-        assert node.salvage("--since", since, code=None) == {"complete": {b"later"}}
+        assert node.salvage("--since", since, code=None) == {"complete": {b"later" * 20_000}}
 
 
 def test_a_restored_backup_is_refused_and_then_continued(folder, mount):
@@ -524,7 +525,7 @@ def test_flipped_bits_are_found_repaired_and_bridged(folder, mount):
     with start(folder, 3) as node:
         for name in ("first", "second", "third"):
             (mount / name).mkdir()
-        fsync(mount)
+        node.store_chunks()
         before = tree(mount)
         flip_bits()
         assert node.command("files", "verify", code=ISSUES_FOUND).stdout.count("CorruptedLogCopy") == 2

@@ -77,6 +77,7 @@ def test_a_record_that_cannot_be_mended_does_not_pass_for_repaired(folder):
     machine = Machine(folder)
     with machine.node.start() as node:
         write(machine.mount / "file", randbytes(6000))
+        node.store_chunks()
         [record] = packed_chunks(folder / "d0/chunks").values()
         flip_header(record)
         run(["chattr", "+i", record.pack, os.path.dirname(record.pack)])

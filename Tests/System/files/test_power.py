@@ -374,7 +374,7 @@ def test_closed_files_that_a_failed_log_has_lost_can_be_salvaged(folder):
 
 @pytest.mark.needs("loop")
 def test_a_synced_block_costs_twelve_times_its_size_and_survives_the_data_directory(folder):
-    disk, blocks = LoopDisk(folder / "all", 1 << 30), [randbytes(4096) for _ in range(600)]
+    disk, blocks = LoopDisk(folder / "all", 1 << 30), [randbytes(4096) for _ in range(790)]
     (disk.path / "mnt").mkdir()
     settings = SETTINGS | {"files.data_chunks": 4, "files.parity_chunks": 2, "files.stripe": 1 << 20}
     node = stop_timed_syncs(FilesNode.with_disks(disk.path, 6, settings)).start()
@@ -392,10 +392,12 @@ def test_a_synced_block_costs_twelve_times_its_size_and_survives_the_data_direct
                 os.fsync(file.fileno())
 
     with_fsync(path, b"x" * (len(blocks) << 16))
+    # The first block creates the copies of the journal.
+    write_blocks([0])
     before = stored()
-    write_blocks(range(590))
-    assert (stored() - before) / (590 * 4096) <= 12
-    write_blocks(range(590, 600))
+    write_blocks(range(780))
+    assert (stored() - before) / (780 * 4096) <= 12
+    write_blocks(range(780, 790))
     node.kill()
     watchdog.abort_mounts(disk.path / "mnt")
     for lost in ("data", "d0", "d1"):

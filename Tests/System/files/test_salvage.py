@@ -33,6 +33,7 @@ def test_chunks_alone_give_the_content_of_files_but_no_file_system(folder, mount
         # The chunks that these changes replace are still there.
         write(mount / "shorter", b"short")
         os.truncate(mount / "cut", 100)
+        node.store_chunks()
         files = {"complete": {read(path) for path in mount.iterdir()}}
         assert "stop the node" in node.files("salvage", "new", code=TRY_LATER)
         node.kill()
@@ -89,8 +90,10 @@ def test_files_with_missing_or_former_bytes_are_set_apart(folder, mount):
 def test_a_write_whose_packed_records_are_all_damaged_is_not_passed_over(folder, mount):
     with start(folder, 3, NO_CHECKPOINTS) as node:
         old = read(write(mount / "file", randbytes(STRIPE)))
+        node.store_chunks()
         before = set(node.chunks())
         write(mount / "file", b"later")
+        node.store_chunks()
         node.kill()
     for path in packed_chunks(folder / "d?").keys() - before:
         tear_chunk(path)

@@ -38,8 +38,15 @@ struct SegmentTail {
   /// - Parameter offset: the base offset of the batch that should begin there.
   static func isTorn(_ range: Range<Int>, offset: Int64, in file: File) throws(FileError) -> Bool {
     var bytes = SegmentFileReader(file, count: try file.status().bytes)
-    var start = range.lowerBound
-    while start < range.upperBound {
+    var (start, limit) = (range.lowerBound, range.upperBound)
+    // What looks like the next batch may be a value within this one.
+    if let header = BatchDetector.header(try bytes.window(at: start, minimum: RecordBatchHeader.byteCount)),
+      header.baseOffset == offset, try DamagedBatch(at: start, in: &bytes)?.verifiedBytes(in: &bytes) == nil
+    {
+      if start + header.totalBytes > bytes.count && limit < bytes.count { return true }
+      limit = max(limit, min(start + header.totalBytes, bytes.count))
+    }
+    while start < limit {
       let end = (start / sectorBytes + 1) * sectorBytes
       // A batch begins with the zeros of its offset.
       if end - start > offset.leadingZeroBitCount / 8, try bytes.firstNonzero(from: start) >= end {

@@ -36,6 +36,15 @@ struct DamagedPartition {
     return try repair.run().lost
   }
 
+  /// Gives up the damaged entries of the topic's journal. The start that follows takes the synced entries from their copies.
+  func repairJournal() throws {
+    let journal = PartitionID(try id.topic.journal, 0)
+    guard try files.exists(log / journal.directoryName) else { return }
+    let repair = PartitionRepair(
+      try LogDirectory(path: log, files: files).partition(journal), options: PartitionRepair.Options(), time: time)
+    if try repair.plan().issues.contains(where: { $0.severity == .damage }) { _ = try repair.run() }
+  }
+
   /// True if its events cannot be continued from an offset, as in a backup that is older than the limit of history.
   func ends(before start: Int64) throws -> Bool {
     guard start > 0, try files.exists(log / id.directoryName), try !isBeingReplaced else { return false }

@@ -164,6 +164,7 @@ package struct FileLogCopies {
       }
       if isOutdated || !lost.isEmpty { replaced.append(partition) }
     }
+    try DamagedPartition(.files, in: path, time: time).repairJournal()
     for partition in replaced { try partition.moveAway() }
     for topic in CopiedTopic.allCases {
       try DamagedPartition(topic, in: path, time: time).createReplacement()

@@ -113,12 +113,14 @@ struct JournalSimulationTests {
       defer { files.faults.removeAll() }
       for step in 1...12 {
         let (name, length) = (Self.names[Int(random.next(below: 3))], [10, 5000, 5000, 70_000][Int(random.next(below: 4))])
-        let content = ByteBuffer([UInt8](repeating: UInt8(step), count: length + step))
+        let journal = service.checkpointer.journal
+        // A torn entry must not pass for damage because its content looks like the next batch.
+        var content = try RecordBatch([Record("")], at: journal.partition.nextOffset.advanced(by: 1)).bytes
+        content.append(repeating: UInt8(step), count: length + step)
         tree[name] = content
         history.withLock { [tree] in $0.trees.append(tree) }
         try await client.write(content, as: name)
         history.withLock { $0.done = step }
-        let journal = service.checkpointer.journal
         if bug == .trimBeforeStoring { try await journal.trim(before: journal.flush()) }
         if bug == .removeBeforeCheckpoint { await service.chunks.remove(service.garbage.takeAll()) }
         let action = random.next(below: 6)

@@ -86,10 +86,7 @@ public final class Journal: Sendable {
 
   /// Makes all acknowledged entries durable.
   public func sync() async throws(LogError) {
-    let (partition, known) = (try partition, LogOffset(pending.withLock { $0.known }))
-    try await partition.sync()
-    // A partition that is reopened after a failure drops the records that were not durable.
-    if case let end = partition.extent().end, end < known { throw .conflict(id, expectedNext: known, next: end) }
+    try await partition.sync(through: pending.withLock { $0.known })
   }
 
   /// Deletes the entries before a mark. Their attachments must be durable elsewhere.
@@ -164,10 +161,12 @@ public final class Journal: Sendable {
   /// Makes the pending events durable in the domain's topic.
   func appendToTopic() async throws(LogError) {
     try await sync()
-    let appends = pending.withLock { $0 }.appends(
-      from: topic.nextOffset.value, bytesMaximum: min(512 << 10, topic.settings.batchBytesMaximum / 2))
-    for (first, events) in appends { try await topic.append(events, AppendOptions(expectedNext: LogOffset(first))) }
-    if appends.isEmpty { try await topic.sync() }
+    // Damage costs a whole batch, so batches are small unless each of them takes a round of replication.
+    let bytes = min(log.replicated == nil ? 8 << 10 : 512 << 10, topic.settings.batchBytesMaximum / 2)
+    for (first, events) in pending.withLock({ $0 }).appends(from: topic.nextOffset.value, bytesMaximum: bytes) {
+      try await topic.append(events, AppendOptions(expectedNext: LogOffset(first)), waitsForSync: false)
+    }
+    try await topic.sync(through: end)
   }
 
   // MARK: The transaction
@@ -232,6 +231,16 @@ public final class Journal: Sendable {
       try await withTransaction { tables throws(EngineError) in
         do throws(DatabaseError) { return try await body(tables.reader) } catch { throw .database(error) }
       }
+    }
+  }
+}
+
+extension Partition {
+  /// A partition that is reopened after a failure drops the records that were not durable, and then syncs without an error.
+  fileprivate func sync(through expected: Int64) async throws(LogError) {
+    if extent().end.value < expected { try await sync() }
+    if case let end = extent().end, end.value < expected {
+      throw .conflict(id, expectedNext: LogOffset(expected), next: end)
     }
   }
 }

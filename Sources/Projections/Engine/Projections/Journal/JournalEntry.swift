@@ -5,7 +5,8 @@ public import Log
 public struct JournalEntry: Sendable {
   private static let attachmentHeader = "a"
 
-  /// The value is a record batch, whose events have the offsets that they will get in the domain's topic.
+  /// The key and the value are the header and the records of a batch, whose events have the offsets that they will get in the domain's
+  /// topic. In one piece, a repair could take that batch for one of the journal itself.
   public let record: Record
   public let events: [Record]
   let batch: RecordBatch
@@ -17,13 +18,16 @@ public struct JournalEntry: Sendable {
   init(_ events: [Record], at first: Int64, attachments: [ByteBuffer]) throws(LogError) {
     self.events = events
     batch = try RecordBatch(events, at: LogOffset(first))
-    record = Record(
-      value: batch.bytes, headers: attachments.map { RecordHeader(key: Self.attachmentHeader, value: $0) })
+    var records = batch.bytes
+    let header = records.split(RecordBatchHeader.byteCount)
+    record = Record(key: header, value: records, headers: attachments.map { RecordHeader(key: Self.attachmentHeader, value: $0) })
   }
 
   private init(parsing record: Record) throws(RecordError) {
     self.record = record
-    batch = try RecordBatch(validating: record.value ?? ByteBuffer())
+    var bytes = record.key ?? ByteBuffer()
+    bytes.append(record.value ?? ByteBuffer())
+    batch = try RecordBatch(validating: bytes)
     events = try batch.records().map(\.record)
     guard first >= 0, next - first == events.count else {
       throw .malformedHeader("an entry of the journal has offsets without events")
