@@ -275,6 +275,8 @@ def test_no_snapshot_is_taken_while_an_overwrite_cannot_be_stored(folder):
             file.write(b"public")
             for name in ("d0", "d1"):
                 delete_disk(folder / name)
+            # Until the node has noticed the loss, the journal would take the content.
+            node.files("disk", "list", code=None)
             refused = node.command("files", "snapshot", "create", code=None)
         assert refused.returncode != 0 and not snapshots(node)
 

@@ -115,7 +115,7 @@ struct JournalSimulationTests {
         let (name, length) = (Self.names[Int(random.next(below: 3))], [10, 5000, 5000, 70_000][Int(random.next(below: 4))])
         let journal = service.checkpointer.journal
         // A torn entry must not pass for damage because its content looks like the next batch.
-        var content = try RecordBatch([Record("")], at: journal.partition.nextOffset.advanced(by: 1)).bytes
+        var content = try RecordBatch([Log.Record(value: ByteBuffer())], at: journal.partition.nextOffset.advanced(by: 1)).bytes
         content.append(repeating: UInt8(step), count: length + step)
         tree[name] = content
         history.withLock { [tree] in $0.trees.append(tree) }
