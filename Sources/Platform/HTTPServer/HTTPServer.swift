@@ -37,6 +37,8 @@ public final class HTTPServer: Sendable {
     public var pageGuard: PageGuard?
     /// Called for each new HTTP/2 connection, on its event loop.
     public var onHTTP2Connection: (@Sendable (HTTPServerConnection) -> Void)?
+    /// Takes the connections that have negotiated another protocol than HTTP by ALPN. `tls` must offer the name.
+    public var otherProtocol: (name: String, serve: @Sendable (consuming Transport) async -> Void)?
 
     public init(name: String, addresses: [SocketAddress]) {
       self.name = name
@@ -87,6 +89,10 @@ public final class HTTPServer: Sendable {
       context.metrics.handshakeFailures.increment()
       context.logger.debug("TLS handshake failed", ["cause": .error(error)])
       return
+    }
+    if let other = context.configuration.otherProtocol, transport.security?.applicationProtocol == other.name
+    {
+      return await other.serve(transport)
     }
     await serve(transport, context)
   }

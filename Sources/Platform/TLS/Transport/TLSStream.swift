@@ -108,6 +108,33 @@ final class TLSStream: @unchecked Sendable {
     }
   }
 
+  /// Decrypts `count` bytes straight into `buffer`.
+  func receive(
+    exactly count: Int, into buffer: inout ByteBuffer, _ reader: inout ConnectionReader,
+    until deadline: MonotonicInstant, yieldsToDraining: Bool
+  ) async throws(NetworkError) {
+    let end = buffer.count + count
+    buffer.reserve(count)
+    buffer.append(input.split(min(input.count, count)))
+    while true {
+      do throws(TLSConnectionError) {
+        swap(&reader.input, &session.incoming)
+        defer { swap(&reader.input, &session.incoming) }
+        while buffer.count < end, try session.read(into: &buffer, maximum: end - buffer.count) > 0 {}
+      } catch {
+        throw .tls(error)
+      }
+      if buffer.count == end { return }
+      // A buffer of the loop would take a system call for each record.
+      if end - buffer.count > TLSSession.recordBytesMaximum {
+        reader.input.reserve(TLSSession.ciphertextBytes(Self.batchBytesMaximum))
+      }
+      guard !session.peerHasFinished,
+        try await reader.receive(until: deadline, yieldsToDraining: yieldsToDraining) > 0
+      else { throw .closed }
+    }
+  }
+
   private func open(_ reader: inout ConnectionReader, maximum: Int) throws(NetworkError) -> Int {
     if input.capacity == 0 { input = loop.takeBuffer() }
     swap(&reader.input, &session.incoming)

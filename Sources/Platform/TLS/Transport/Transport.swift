@@ -70,6 +70,18 @@ public struct Transport: ~Copyable {
       &connection.reader, until: deadline, yieldsToDraining: yieldsToDraining)
   }
 
+  /// Appends the next `count` bytes to `buffer` without passing them through `input`. For encrypted connections only.
+  ///
+  /// - Throws: `.closed` if the peer finishes before.
+  public mutating func receive(
+    exactly count: Int, into buffer: inout ByteBuffer, until deadline: MonotonicInstant,
+    yieldsToDraining: Bool = false
+  ) async throws(NetworkError) {
+    guard let secure else { preconditionFailure("the connection is not encrypted") }
+    try await secure.receive(
+      exactly: count, into: &buffer, &connection.reader, until: deadline, yieldsToDraining: yieldsToDraining)
+  }
+
   /// Waits like `receive`, while `receiver` responds on the event loop: see `ConnectionReader`. For plain
   /// connections only.
   package mutating func receive(
