@@ -43,6 +43,21 @@ struct BlockChecksums {
     guard let all = header.description.blockChecksums, start + found.count <= all.count else { return false }
     return all.slice(from: start, count: found.count) == found
   }
+
+  /// Returns a range of a chunk's data; nil unless `bytes` are the chunk's header and the intact blocks around the range.
+  func verified(_ range: Range<Int>, in bytes: ByteBuffer, ofChunk chunk: Int, of stripe: StoredStripe)
+    -> ByteBuffer?
+  {
+    let wanted = blocks(around: range)
+    guard case let headerBytes = bytes.count - wanted.count, headerBytes > 0,
+      case let start = bytes.slice(from: 0, count: headerBytes),
+      let header = try? ChunkHeader(parsing: start.readable),
+      stripe.has(header, asChunk: chunk),
+      case let blocks = bytes.slice(from: headerBytes, count: wanted.count),
+      match(blocks, at: wanted.lowerBound, header)
+    else { return nil }
+    return blocks.slice(from: range.lowerBound - wanted.lowerBound, count: range.count)
+  }
 }
 
 extension ChunkStore {
@@ -59,13 +74,7 @@ extension ChunkStore {
         try await disk.read(wanted, of: stripe.fileName(ofChunk: chunk), dataBytes: stripe.shardBytes)
       }
     }
-    guard case .success(let bytes) = read, case let headerBytes = bytes.count - wanted.count, headerBytes > 0,
-      case let start = bytes.slice(from: 0, count: headerBytes),
-      let header = try? ChunkHeader(parsing: start.readable),
-      stripe.has(header, asChunk: chunk),
-      case let blocks = bytes.slice(from: headerBytes, count: wanted.count),
-      layout.match(blocks, at: wanted.lowerBound, header)
-    else { return nil }
-    return blocks.slice(from: range.lowerBound - wanted.lowerBound, count: range.count)
+    guard case .success(let bytes) = read else { return nil }
+    return layout.verified(range, in: bytes, ofChunk: chunk, of: stripe)
   }
 }

@@ -143,7 +143,7 @@ extension ChunkStore {
     return (stored, epoch)
   }
 
-  private func requireNodes(_ count: Int) throws(ChunkError) {
+  func requireNodes(_ count: Int) throws(ChunkError) {
     let needed = placement.nodesMinimum
     if count < needed { throw .placement(.tooFewNodes(needed: needed, available: count)) }
   }
@@ -159,7 +159,7 @@ extension ChunkStore {
     _ encoded: StripeCodec.EncodedStripe, _ chunks: [Int], of stripe: inout StoredStripe,
     _ description: FileDescription, spareChunks: Int = 0, _ patience: Patience = .untilStalled
   ) async throws(ChunkError) -> Int {
-    let headers = try headers(encoded, chunks, of: stripe, description)
+    let headers = try Self.headers(encoded, chunks, of: stripe, completed(description, for: stripe), random)
     let fileBytes = encoded.shardBytes + (headers.first?.count ?? 0)
     let epoch = syncs.epoch
     var pending = Array(chunks.indices)
@@ -233,16 +233,22 @@ extension ChunkStore {
     }
   }
 
-  /// The header of each chunk, in one allocation.
-  func headers(
-    _ encoded: StripeCodec.EncodedStripe, _ chunks: [Int], of stripe: StoredStripe,
-    _ description: FileDescription
-  ) throws(ChunkError) -> [ByteBuffer] {
+  /// Adds the facts that only the store has.
+  func completed(_ description: FileDescription, for stripe: StoredStripe) -> FileDescription {
     var description = description
     description.stripeVersion = stripe.version == 1 ? nil : stripe.version
     description.policyDataChunks = stripe.policyDataChunks == 0 ? nil : UInt64(stripe.policyDataChunks)
     description.generation = generation
     description.blockChecksums = nil
+    return description
+  }
+
+  /// The header of each chunk, in one allocation.
+  static func headers(
+    _ encoded: StripeCodec.EncodedStripe, _ chunks: [Int], of stripe: StoredStripe,
+    _ description: FileDescription, _ random: any RandomSource
+  ) throws(ChunkError) -> [ByteBuffer] {
+    var description = description
     let fields = description.encoded()
     var randomBytes = [UInt64](repeating: 0, count: 2 * chunks.count)
     randomBytes.withUnsafeMutableBytes { random.fill($0) }

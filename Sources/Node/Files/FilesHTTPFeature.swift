@@ -4,6 +4,7 @@ import CommandLine
 import Core
 import FileInterface
 import FileService
+import FilesGateway
 import FilesHTTP
 import FilesOnCluster
 import FilesProtocol
@@ -47,8 +48,10 @@ struct FilesHTTPFeature: NodeFeature {
     let principals = try await scope.need(AccessFeature.self).rules.principals
     let client = service.connect(as: UUID.random())
     scope.onStop { _ in await client.disconnect() }
+    var settings = configuration.uploads
+    if scope.features.isInCluster { settings.content = try await scope.need(HolderFeature.self).content.node }
     let handler = FilesHTTPHandler(
-      configuration.uploads, files: client, time: scope.time, logger: scope.logger
+      settings, files: client, time: scope.time, logger: scope.logger
     ) {
       principals.user($0)
     }
@@ -83,17 +86,19 @@ struct FilesPortFeature: NodeFeature {
       preconditionFailure("a member of a cluster has a relay with this port")
     }
     let principals = try await scope.need(AccessFeature.self).rules.principals
-    let content = try await scope.need(HolderFeature.self).reads
+    let holder = try await scope.need(HolderFeature.self)
     let namespace = try await scope.open(try NamespaceDomain(time: scope.time))
     let reads = try await FollowerReads(
-      calls, namespace, content, log: try await scope.need(LogFeature.self),
+      calls, namespace, holder.reads, log: try await scope.need(LogFeature.self),
       service: scope.features.reference(to: FilesFeature.self) { $0.service },
       identity: { principals.user($0)?.identity }, scope)
     let handler = ClusterFilesHandler(
-      time: scope.time, users: { principals.user($0) },
+      deposits: holder.content.node.deposits, time: scope.time, users: { principals.user($0) },
       leading: scope.features.reference(to: FilesHTTPFeature.self) { $0 }.started,
       files: { await reads.begin(for: $0.name, identity: $0.identity, unlessLocked: $1) },
-      forward: { exchange throws(HTTPError) in try await relay.forward(&exchange, of: port.server.name) })
+      forward: { exchange, body throws(HTTPError) in
+        try await relay.forward(&exchange, of: port.server.name, body: body)
+      })
     try await scope.listen(
       port.server, as: port.listener, share: FilesHTTPFeature.drainShare, handler: handler)
   }

@@ -6,7 +6,6 @@ import FileService
 import FilesGateway
 import FilesOnCluster
 import FilesProtocol
-import HTTPServer
 import LibP2P
 import Lifecycle
 import Log
@@ -23,6 +22,7 @@ struct HolderFeature: NodeFeature {
   struct Running: Sendable {
     let holders: Holders
     let reads: ClusterReads
+    let content: ContentServer
   }
 
   static let name = "files-holder"
@@ -33,14 +33,15 @@ struct HolderFeature: NodeFeature {
   }
 
   private let configuration: FilesConfiguration
-  private let hasAPI: Bool
   private let network = LockedValue<ChunkNetwork?>(nil)
   private let forwarding: ClusterReads.Requests
+  private let deposits: ClusterContent.Calls
   private let rebuild: RebuildWait
 
   init(_ node: NodeConfiguration, _ context: NodeContext) {
-    (configuration, hasAPI) = (node.effectiveFiles, FilesAPIFeature.isEnabled(in: node))
+    configuration = node.effectiveFiles
     forwarding = PeerMethod("locate", context.calls)
+    deposits = PeerMethod("deposit", context.calls)
     rebuild = RebuildWait(context)
     // Until the start, a stream ends without a response.
     context.provide(
@@ -62,29 +63,21 @@ struct HolderFeature: NodeFeature {
       let problems = holder.problems
       return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
     }
-    let opened = ChunkNetwork(holder, peers: relay.network, on: scope.loops)
+    let opened = ChunkNetwork(holder, peers: relay.network, on: scope.loops, time: scope.time)
     network.withLock { $0 = opened }
     scope.onStop { _ in network.withLock { $0 = nil } }
 
-    let reader = DirectReader(cachedBytesMaximum: configuration.cachedBytesMaximum) {
-      opened.transport(to: try PeerID(parsing: $0))
-    }
+    let reader = DirectReader(
+      cachedBytesMaximum: configuration.cachedBytesMaximum, transport: opened.transports)
     let reads = try await ClusterReads(
-      forwarding, reader, files: scope.features.reference(to: FilesFeature.self) { $0.client },
-      sessions: { [context = scope.context] user, session, handle in
-        guard let server = context.provided(FilesServer.self).last else { throw FileOperationError(.stale) }
-        return try server.handle(of: SessionFile(user: user, session: session, handle: handle))
-      }, scope)
-    if hasAPI {
-      let server = try DirectReadServer { file, offset, count in
-        try await reads.read(
-          .handle(file.handle, user: file.user, session: file.session), at: offset, count: count)
-      }.open(for: principals, on: scope.loops, time: scope.time, metrics: scope.metrics, logger: scope.logger)
-      relay.divert(serverName: DirectReads.serverName, of: FilesAPIFeature.name, to: server)
-      // Clients repeat their reads.
-      scope.onStop { _ in await server.drain(within: .zero) }
+      forwarding, reader, files: scope.features.reference(to: FilesFeature.self) { $0.client }, scope)
+    let content = try ContentServer(
+      ClusterContent(deposits, opened, reads, scope), principals: principals, time: scope.time,
+      logger: scope.logger)
+    relay.divert(serverName: ContentProtocol.serverName, of: FilesAPIFeature.name) {
+      await content.accept($0)
     }
-    return Running(holders: Holders(opened, time: scope.time), reads: reads)
+    return Running(holders: Holders(opened, time: scope.time), reads: reads, content: content)
   }
 
   private func openHolder(_ scope: FeatureScope) async throws -> ChunkHolder {

@@ -65,6 +65,8 @@ public protocol FileOperations: FileReading {
   func prefetch(_ handle: FileHandle, count: Int) async -> ByteBuffer?
   /// Writes all bytes. A file opened for appending gets them at its end.
   func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64) async throws(FileOperationError)
+  /// Waits for the writes that have returned before the service had them. A mount calls it before each request that is no write.
+  func settleWrites() async throws(FileOperationError)
   /// Allocates, zeroes or removes a range, as fallocate(2) does with the same mode. Space is checked, but not reserved.
   func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle) async throws(FileOperationError)
   /// Extends a file by content of another one, which has the same offset there, without storing it again.

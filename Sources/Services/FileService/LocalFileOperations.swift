@@ -10,7 +10,7 @@ import Runtime
 
 /// A client of the file system, with its open files and locks.
 public final class LocalFileOperations: FileOperations {
-  private struct Handle {
+  struct Handle {
     let file: OpenFile
     let mode: OpenMode
     /// Writes of others than root clear the set-user-id bit.
@@ -379,7 +379,7 @@ public final class LocalFileOperations: FileOperations {
 
   func isOpen(_ inode: InodeNumber) -> Bool { state.withLock { $0.counts[inode] != nil } }
 
-  private func writable(_ handle: FileHandle) throws(FileOperationError) -> Handle {
+  func writable(_ handle: FileHandle) throws(FileOperationError) -> Handle {
     let found = try self.handle(handle)
     if !found.mode.contains(.write) { throw FileOperationError(.badDescriptor) }
     state.withLock { $0.handles[handle]?.isFlushed = false }
@@ -449,6 +449,8 @@ public final class LocalFileOperations: FileOperations {
     if shared > 0 { publish(.inode(found.file.inode)) }
     return Int(shared)
   }
+
+  public func settleWrites() {}
 
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {
     let file = try self.handle(handle).file

@@ -369,6 +369,15 @@ struct WriteBuffer: Sendable {
     return effects
   }
 
+  /// Extends the file by a stripe whose chunks another node has written.
+  mutating func append(_ stripe: FileStripe, time: Timestamp) {
+    precondition(stripe.index * stripeBytes >= attributes.size, "the stripe replaces no content")
+    stored[stripe.index] = stripe
+    attributes.size = stripe.index * stripeBytes + UInt64(stripe.contentBytes)
+    attributes.storedBytes += UInt64(stripe.contentBytes)
+    touch(at: time)
+  }
+
   /// Cuts or extends the file.
   ///
   /// - Parameter last: a new version of the stripe in which the cut falls, without the bytes after the end.

@@ -17,23 +17,34 @@ package final class ChunkNetwork: Sendable {
     func send(_ request: ChunkRequest, content: [ByteBuffer], within timeout: Duration) async throws
       -> ChunkReply
     {
-      try await (EventLoop.current ?? network.loops.next()).runUncancelled {
+      var request = request
+      if request.operation == .heartbeat { network.tickets.announce(in: &request) }
+      return try await (EventLoop.current ?? network.loops.next()).runUncancelled { [request] in
         try await network.send(request, content, to: node, within: timeout)
       }
     }
   }
 
   let peers: PeerNetwork
+  let tickets: ChunkTickets
   private let holder: ChunkHolder
   private let loops: EventLoopGroup
   /// Each peer has its own, so that one that hangs keeps no other waiting.
   private let budgets = LockedValue<[PeerID: AsyncSemaphore]>([:])
 
-  package init(_ holder: ChunkHolder, peers: PeerNetwork, on loops: EventLoopGroup) {
+  package init(_ holder: ChunkHolder, peers: PeerNetwork, on loops: EventLoopGroup, time: any TimeSource) {
+    tickets = ChunkTickets(time: time)
     (self.holder, self.peers, self.loops) = (holder, peers, loops)
   }
 
   package func transport(to node: PeerID) -> any ChunkTransport { Route(network: self, node: node) }
+
+  package var transports: StripeLocation.Transports { { self.transport(to: try PeerID(parsing: $0)) } }
+
+  private func respond(to request: ChunkRequest, content: [ByteBuffer]) async -> ChunkReply {
+    if request.operation == .heartbeat { tickets.follow(request) }
+    return await holder.respond(to: request, content: content)
+  }
 
   private func send(
     _ request: ChunkRequest, _ content: [ByteBuffer], to node: PeerID, within timeout: Duration
@@ -41,7 +52,7 @@ package final class ChunkNetwork: Sendable {
     async throws -> ChunkReply
   {
     // The disks have deadlines of their own.
-    if node == peers.replicator.id { return await holder.respond(to: request, content: content) }
+    if node == peers.replicator.id { return await respond(to: request, content: content) }
     do {
       return try await peers.withStream(to: node, protocol: ChunkProtocol.name, within: timeout) { stream in
         let deadline = stream.loop.deadline(in: timeout)
@@ -63,12 +74,14 @@ package final class ChunkNetwork: Sendable {
     }
   }
 
-  /// The relay accepts only the data nodes of the cluster. All of them may read, and only the leader may do more.
+  /// The relay accepts only the data nodes of the cluster. All of them may read, and write with a fencing token of the
+  /// current leader. Only the leader may do more.
   package func accept(_ stream: PeerStream) async throws {
     let deadline = stream.loop.deadline(in: Self.transferTimeout)
     guard let request = try await stream.receive(ChunkRequest.self, until: deadline) else { return }
     let known = peers.replicator.status.leadership
-    guard request.operation == .read || stream.peer == known.leader.node && request.epoch == known.epoch
+    let mayChange = request.operation == .write || stream.peer == known.leader.node
+    guard [.read, .readPart].contains(request.operation) || mayChange && request.epoch == known.epoch
     else {
       throw ReplicationError(
         "\(known.roster.name(of: stream.peer)) is not the leader of epoch \(request.epoch)")
@@ -86,7 +99,7 @@ package final class ChunkNetwork: Sendable {
     let maximum = request.operation == .write ? ChunkProtocol.contentBytesMaximum : 0
     let content = try await stream.receive(
       count: Int(request.contentBytes), maximum: maximum, until: deadline)
-    let reply = await holder.respond(to: request, content: content)
+    let reply = await respond(to: request, content: content)
     try await stream.send(reply.response, until: deadline)
     if !reply.content.isEmpty { try await stream.send(reply.content, until: deadline) }
   }

@@ -2,7 +2,7 @@ import Chunks
 package import ClusterCalls
 package import Core
 import Disk
-package import FileInterface
+import FileInterface
 package import FileService
 package import Lifecycle
 import Namespace
@@ -15,21 +15,9 @@ import Runtime
 package struct ClusterReads: Sendable {
   package typealias Requests = PeerMethod<Request, FileOutcome<[Part]>>
 
-  /// Finds a file that a client of the API has open.
-  package typealias Sessions =
-    @Sendable (_ user: String, _ session: String, _ handle: ByteBuffer) throws -> (
-      files: any FileOperations, handle: FileHandle
-    )
-
-  package enum Source: Codable, Sendable {
-    /// A file that a client of the API has open.
-    case handle(ByteBuffer, user: String, session: String)
-    /// A file that the node reads for itself. The file may have been deleted since the node found it.
-    case inode(UInt64)
-  }
-
   package struct Request: Codable, Sendable {
-    let source: Source
+    /// The file may have been deleted since the node found it.
+    let inode: UInt64
     let offset: UInt64
     let count: UInt32
     /// False to get all of the content from the leader.
@@ -46,26 +34,27 @@ package struct ClusterReads: Sendable {
 
   private let requests: Requests
   private let reader: DirectReader
-  private let directBytes: Counter
+  let directBytes: Counter
   private let logger: Logger
 
   package init(
     _ requests: Requests, _ reader: DirectReader, files: FeatureReference<LocalFileOperations>,
-    sessions: @escaping Sessions, _ scope: FeatureScope
+    _ scope: FeatureScope
   ) async throws {
     (self.requests, self.reader, logger) = (requests, reader, scope.logger)
     directBytes = scope.metrics.counter(
-      "varve_files_direct_read_bytes_total", help: "Content that a follower has served without the leader.")
+      "varve_files_direct_read_bytes_total",
+      help: "Content that the node has served straight from its chunks.")
     try await requests.start(scope) { request, _ in
       try await FileOutcome(in: files) { client in
-        try await Self.execute(request, in: client, sessions).map(Part.init)
+        try await Self.execute(request, in: client).map(Part.init)
       }
     }
   }
 
-  package func read(_ source: Source, at offset: UInt64, count: Int) async throws -> ByteBuffer {
+  package func read(inode: UInt64, at offset: UInt64, count: Int) async throws -> ByteBuffer {
     var request = Request(
-      source: source, offset: offset, count: UInt32(clamping: count), isDirect: !requests.isLeading)
+      inode: inode, offset: offset, count: UInt32(clamping: count), isDirect: !requests.isLeading)
     let parts = try await locate(request)
     if let content = await content(of: parts) { return content }
     request.isDirect = false
@@ -88,28 +77,17 @@ package struct ClusterReads: Sendable {
     try await requests.callLeader(request, isRepeatable: true).response.get().map { try $0.decoded() }
   }
 
-  private static func execute(_ request: Request, in client: LocalFileOperations, _ sessions: Sessions)
+  private static func execute(_ request: Request, in client: LocalFileOperations)
     async throws -> [ReadPart]
   {
     guard request.count <= countMaximum else { throw FileOperationError(.invalid) }
-    func read(_ handle: FileHandle, of client: any FileOperations) async throws -> [ReadPart] {
-      if request.isDirect, let local = client as? LocalFileOperations {
-        return try await local.locate(handle, at: request.offset, count: Int(request.count))
-      }
-      return [.content(try await client.read(handle, at: request.offset, count: Int(request.count)))]
+    let (inode, count) = (InodeNumber(request.inode), Int(request.count))
+    let handle = try await client.open(inode, [.read, .keepsAccessTime, .reopen], as: .administrator).handle
+    func read() async throws -> [ReadPart] {
+      if request.isDirect { return try await client.locate(handle, at: request.offset, count: count) }
+      return [.content(try await client.read(handle, at: request.offset, count: count))]
     }
-    switch request.source {
-    case .handle(let handle, let user, let session):
-      let open = try sessions(user, session, handle)
-      return try await read(open.handle, of: open.files)
-    case .inode(let number):
-      let handle = try await client.open(
-        InodeNumber(number), [.read, .keepsAccessTime, .reopen], as: .administrator
-      )
-      .handle
-      return try await withCleanup(
-        { try await read(handle, of: client) }, cleanup: { try await client.close(handle) })
-    }
+    return try await withCleanup({ try await read() }, cleanup: { try await client.close(handle) })
   }
 }
 

@@ -170,7 +170,7 @@ private struct FollowerFiles: FileReading {
       routes.withLock { $0 = [] }
     }
     return try await attempt {
-      try await node.content.read(.inode(handle.rawValue), at: offset, count: count)
+      try await node.content.read(inode: handle.rawValue, at: offset, count: count)
     }
   }
 

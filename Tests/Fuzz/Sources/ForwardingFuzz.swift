@@ -21,7 +21,8 @@ let forwardedMessageFuzz = FuzzTarget(name: "forwarded-message") { bytes in
     FileOutcome<[ClusterReads.Part]>.self, BlobDirectory.Request.self,
     FileOutcome<BlobDirectory.Response>.self, ForwardedOperation.self, Session.self, ForwardedAppend.self,
     ForwardedAppend.Outcome.self, ForwardedOperation.Outcome.self, ForwardedOperation.Lines.self,
-    FollowerReads.Request.self, FollowerReads.Response.self, ClaimedAppend.self,
+    FollowerReads.Request.self, FollowerReads.Response.self, ClaimedAppend.self, ClusterContent.Request.self,
+    ClusterContent.Response.self,
   ]
   guard let first = bytes.first else { return }
   let message = ByteBuffer(copying: UnsafeRawBufferPointer(rebasing: bytes[1...]))

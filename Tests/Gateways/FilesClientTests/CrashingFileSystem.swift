@@ -157,6 +157,8 @@ final class CrashingFileSystem: FileOperations {
     try await model.write(bytes, to: handle, at: offset)
   }
 
+  func settleWrites() {}
+
   func flush(_ handle: FileHandle) async throws(FileOperationError) {
     try await model.flush(handle)
     store(state.withLock { $0.inodes[handle] })

@@ -33,6 +33,7 @@ import Testing
       ("claimed-append", ClaimedAppend.self, ForwardedAppend.Outcome.self),
       ("control", ControlRequest.self, ControlResponse.self),
       ("damage", ByteBuffer.self, ByteBuffer.self),
+      ("deposit", ClusterContent.Request.self, ClusterContent.Response.self),
       ("erasure", Int.self, ErasureProgress.self),
       ("events", AppendRequest.self, AppendRequest.Outcome.self),
       ("files-state", FollowerReads.Request.self, FollowerReads.Response.self),

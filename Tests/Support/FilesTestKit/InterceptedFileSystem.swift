@@ -135,6 +135,8 @@ public struct InterceptedFileSystem: FileOperations {
     return try await base.share(count, at: offset, of: source, with: handle)
   }
 
+  public func settleWrites() async throws(FileOperationError) { try await base.settleWrites() }
+
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {
     try await before(.flush)
     try await base.flush(handle)

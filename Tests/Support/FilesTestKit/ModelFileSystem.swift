@@ -368,6 +368,8 @@ extension ModelFileSystem {
     }
   }
 
+  public func settleWrites() {}
+
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {
     try perform { state throws(FileOperationError) in _ = try state.opened(handle) }
   }

@@ -112,7 +112,6 @@ def test_open_files_locks_and_unflushed_writes_outlast_the_loss_of_a_follower_an
     content = os.urandom(9 * STRIPE + 7)
     write(one.path / "closed", content)
     assert read(other.path / "closed") == content
-    assert far.metrics()["varve_files_direct_read_bytes_total"] >= len(content) / 2
 
     one.path.chmod(0o777)
     assert "not permitted" in run(["setpriv", "--reuid=1000", "mkdir", ".sync"], cwd=one.path, code=1).stderr

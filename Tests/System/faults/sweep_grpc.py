@@ -209,6 +209,7 @@ class Files(Service):
             **dict.fromkeys(["handle", "source"], self.handle or b""),
             "groups": [self.uid],
             "mode": 0o644,
+            "deposit": b"",
             "FallocateRequest.mode": 0,
             "MknodRequest.kind": 4,
             "open_flags": os.O_RDWR,

@@ -138,12 +138,16 @@ public final class HolderClient: Sendable {
       return try await transport.send(
         request, content: content, within: timeout + .seconds(bytes / Self.bytesPerSecondMinimum))
     } catch {
-      // The change may still arrive. With a new session, the disk refuses it once a later change has begun.
-      if [.write, .delete, .initialize].contains(request.operation) { state.withLock { $0.session += 1 } }
+      if [.write, .delete, .initialize].contains(request.operation) { giveUpChanges() }
       if patience != .untilLate || error as? NetworkError != .timedOut { recordUnreachable() }
       return nil
     }
   }
+
+  var token: ChunkFence.Token { ChunkFence.Token(epoch: epoch, session: state.withLock { $0.session }) }
+
+  /// A change may still arrive. With a new session, the disk refuses it once a later change has begun.
+  func giveUpChanges() { state.withLock { $0.session += 1 } }
 
   private func recordUnreachable() {
     state.withLock { $0.unreachableSince = $0.unreachableSince ?? time.monotonic }
@@ -163,5 +167,14 @@ extension ChunkRequest {
     self.init()
     (self.operation, self.names) = (operation, names.map(\.message))
     (disk, nodeID, clusterID) = (marker.diskID, marker.nodeID, marker.clusterID)
+  }
+
+  /// Turns a READ into a READ_PART.
+  func limited(to range: Range<Int>, dataBytes: Int) -> ChunkRequest {
+    var request = self
+    (request.operation, request.dataBytes) = (.readPart, UInt32(clamping: dataBytes))
+    (request.offset, request.length) = (UInt32(clamping: range.lowerBound), UInt32(clamping: range.count))
+    request.fileBytesMaximum = UInt32(clamping: range.count + ChunkHeader.bytesMaximum)
+    return request
   }
 }

@@ -130,10 +130,7 @@ final class RemoteChunkDisk: ChunkDisk {
   func read(_ range: Range<Int>, of name: ChunkFileName, dataBytes: Int) async throws(ChunkError)
     -> ByteBuffer
   {
-    var request = ChunkRequest(.readPart, on: marker, [name])
-    (request.offset, request.length) = (UInt32(clamping: range.lowerBound), UInt32(clamping: range.count))
-    request.fileBytesMaximum = UInt32(clamping: range.count + ChunkHeader.bytesMaximum)
-    request.dataBytes = UInt32(clamping: dataBytes)
+    let request = ChunkRequest(.read, on: marker, [name]).limited(to: range, dataBytes: dataBytes)
     return try await call(request, .untilLate).content
   }
 

@@ -235,8 +235,6 @@ final class NodeChannels: Sendable {
     /// For calls that wait for others. The concurrent calls of a connection are limited, and these must not keep out the ones for
     /// which they wait.
     case waiting
-    /// See `DirectReads`.
-    case directReads
   }
 
   private let group: EventLoopGroup
@@ -249,13 +247,7 @@ final class NodeChannels: Sendable {
   ) {
     self.group = group
     channels = group.loops.map { loop in
-      nodes.map { node in
-        Lane.allCases.map { lane in
-          var channel = node
-          if lane == .directReads { channel.serverName = DirectReads.serverName }
-          return make(channel, loop)
-        }
-      }
+      nodes.map { node in Lane.allCases.map { _ in make(node, loop) } }
     }
   }
 

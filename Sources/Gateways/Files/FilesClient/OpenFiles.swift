@@ -27,6 +27,7 @@ final class OpenFiles: Sendable {
   let locks = HeldLocks()
   let changes = HeldChanges()
   let prefetched = PrefetchedFiles()
+  let located = LocatedSections()
   let logger: Logger
   private let state = LockedValue(State())
 
@@ -41,7 +42,8 @@ final class OpenFiles: Sendable {
   var lockLosses: Int { state.withLock { $0.lockLosses } }
 
   func add(_ file: RemoteFile) -> FileHandle {
-    state.withLock { state in
+    located.forget(file.inode)
+    return state.withLock { state in
       state.last += 1
       let handle = FileHandle(rawValue: state.last)
       state.files[handle] = file
@@ -58,6 +60,7 @@ final class OpenFiles: Sendable {
   func remove(_ handle: FileHandle) {
     state.withLock { state in
       guard let inode = state.files.removeValue(forKey: handle)?.inode else { return }
+      located.forget(inode)
       state.byInode[inode]?[handle] = nil
       if state.byInode[inode]?.isEmpty == true { state.byInode[inode] = nil }
     }
@@ -75,6 +78,7 @@ final class OpenFiles: Sendable {
   /// Drops what the client knows of a file that may have changed, or with nil of all files.
   func outdate(_ inode: InodeNumber?) {
     prefetched.forget(inode)
+    located.forget(inode)
     changes.seal(inode)
   }
 
@@ -84,6 +88,7 @@ final class OpenFiles: Sendable {
     let held = changes.all
     return { attributes in
       self.prefetched.compare(with: attributes)
+      self.located.forget(attributes.inode)
       return held[attributes.inode]?.applied(to: attributes) ?? attributes
     }
   }
@@ -213,14 +218,14 @@ extension NodeSession {
     return try received(try await call(Wormfs_WormFSService.Methods.getAttr, request).attr)
   }
 
-  func read(_ handle: ByteBuffer, at offset: UInt64, count: Int, lane: NodeChannels.Lane = .main)
+  func read(_ handle: ByteBuffer, at offset: UInt64, count: Int)
     async throws(CallError) -> ByteBuffer
   {
     var request = Wormfs_ReadRequest()
     request.handle = handle
     request.offset = offset
     request.length = UInt32(clamping: count)
-    let call = try await start(Wormfs_WormFSService.Methods.read, lane: lane)
+    let call = try await start(Wormfs_WormFSService.Methods.read)
     return try await call.call { [request] () throws(GRPCStatus) in
       try await call.requests.send(request)
       try await call.requests.finish()

@@ -97,6 +97,8 @@ final class RemoteFile: Sendable {
   /// The file as the former sessions have left it, before this client repeated its writes.
   var reopened: FileAttributes? { state.withLock { $0.reopened } }
 
+  var lastSession: NodeSession { state.withLock { $0.session } }
+
   var hasFailed: Bool { state.withLock { $0.failure != nil } }
 
   /// Makes the file unusable.

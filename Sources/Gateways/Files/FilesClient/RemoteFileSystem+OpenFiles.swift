@@ -109,9 +109,6 @@ extension RemoteFileSystem {
 
   // MARK: Reading
 
-  /// For less, the leader's cache is worth more than its bandwidth.
-  private static let directReadBytes = 64 << 10...partBytes
-
   public func read(_ handle: FileHandle, at offset: UInt64, count: Int) async throws(FileOperationError)
     -> ByteBuffer
   {
@@ -123,15 +120,7 @@ extension RemoteFileSystem {
       return content
     }
     return try await perform { attempt throws(CallError) in
-      let remote = try await self.files.handle(of: file, in: attempt.session)
-      if attempt.session.offersDirectReads && Self.directReadBytes.contains(count) && attempt.doubts.isEmpty {
-        do throws(CallError) {
-          return try await attempt.session.read(remote, at: offset, count: count, lane: .directReads)
-        } catch {
-          self.logger.debug("direct read failed", ["cause": .error(error)])
-        }
-      }
-      return try await attempt.session.read(remote, at: offset, count: count)
+      try await self.read(file, at: offset, count: count, in: attempt.session)
     }
   }
 
@@ -142,6 +131,7 @@ extension RemoteFileSystem {
   {
     let file = try files.file(handle)
     guard file.mode.contains(.write) else { throw FileOperationError(.badDescriptor) }
+    if try await gather(bytes, to: file, at: offset) { return }
     if files.changes.all[file.inode] != nil { try await storeHeldChange(of: file.inode) }
     // Writes through several handles would not be repeated in their order.
     for other in files.writers(of: file.inode) where other !== file { try await store(other) }
@@ -158,7 +148,7 @@ extension RemoteFileSystem {
     }
   }
 
-  private func write(_ bytes: ByteBuffer, to file: RemoteFile, at offset: UInt64)
+  func write(_ bytes: ByteBuffer, to file: RemoteFile, at offset: UInt64)
     async throws(FileOperationError)
   {
     // If the response to an overwrite gets lost, the version tells the client's earlier writes from those of others.
@@ -241,7 +231,7 @@ extension RemoteFileSystem {
   }
 
   /// Waits while too many written bytes are kept, after flushing them.
-  private func limitKeptWrites(_ count: Int) async throws(FileOperationError) {
+  func limitKeptWrites(_ count: Int) async throws(FileOperationError) {
     let kept = files.kept
     if kept.count + count <= kept.maximum { return }
     do { try await flushing.acquire() } catch {
@@ -357,6 +347,8 @@ extension RemoteFileSystem {
   /// Stores kept writes until the task is cancelled. The longer they wait, the likelier others change the file.
   func storeRegularly(on loop: EventLoop) async {
     await PeriodicJob("files-kept-writes", every: configuration.keptTime, time: loop.time, on: loop).run {
+      // It fails only if the task is cancelled.
+      do { try await settleWrites() } catch { return }
       for file in files.kept.count == 0 ? [] : files.all where file.hasWrites && !file.postponeFlush() {
         do throws(FileOperationError) { try await store(file) } catch {
           logger.debug("storing writes failed; they are kept", ["cause": .error(error)])
@@ -388,6 +380,7 @@ extension RemoteFileSystem {
   public func close(_ handle: FileHandle) async throws(FileOperationError) {
     let file = try files.file(handle)
     var failure: FileOperationError?
+    do { try await settleWrites() } catch { failure = error }
     if file.hasWrites {
       do { try await store(file) } catch { failure = error }
     }

@@ -78,6 +78,9 @@ public final class RemoteFileSystem: FileOperations {
   let group: EventLoopGroup
   private let channels: NodeChannels
   private let connector: NodeConnector
+  /// By event loop.
+  let contentConnections: [ContentConnections]
+  let runs = LockedValue<[InodeNumber: WriteRun]>([:])
   let files: OpenFiles
   let unsynced: UnsyncedChanges
   /// Held while writes are flushed because there are too many.
@@ -97,6 +100,9 @@ public final class RemoteFileSystem: FileOperations {
     let context = try TLSClientContext(tls)
     let nodes = configuration.nodes.map { Self.channel(to: $0, context, configuration) }
     channels = NodeChannels(nodes, on: group) { GRPCChannel($0, on: $1, logger: logger) }
+    contentConnections = group.loops.map {
+      ContentConnections(to: configuration.nodes, context, on: $0, logger: logger)
+    }
     let files = OpenFiles(KeptBytes(maximum: configuration.keptBytesMaximum), logger: logger)
     self.files = files
     let unsynced = UnsyncedChanges(logger: logger)
@@ -135,6 +141,7 @@ public final class RemoteFileSystem: FileOperations {
     await connector.close()
     await task?.value
     await channels.close()
+    for connections in contentConnections { await connections.loop.run { await connections.close() } }
   }
 
   // MARK: Calls
@@ -153,6 +160,7 @@ public final class RemoteFileSystem: FileOperations {
     let losses = files.lockLosses
     // A change of a name does not say whose links and times it has changed.
     defer { files.prefetched.forget(nil) }
+    defer { if changesContent { files.located.forget(nil) } }
     return try await perform { attempt throws(CallError) in
       if self.files.lockLosses != losses { throw .failed(OpenFiles.lostLock) }
       var (attempt, found) = (attempt, Output?.none)

@@ -212,7 +212,9 @@ extension FilesRPCService {
     response.role = user.role.rawValue
     response.namespace = session.namespace.bytes
     response.bootID = configuration.bootID
-    (response.directReads, response.recordsRequests) = (configuration.isInCluster, configuration.isInCluster)
+    (response.directReads, response.recordsRequests) = (
+      configuration.content != nil, configuration.isInCluster
+    )
     response.mark = administration.mark?.description ?? ""
     response.now = Wormfs_Time(time.wall)
     return response

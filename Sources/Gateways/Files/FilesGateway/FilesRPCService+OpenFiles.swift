@@ -166,6 +166,9 @@ extension FilesRPCService {
       return open
     }
     if first.request != 0 { return try await writeOnce(first, to: open, client, call, &iterator) }
+    guard first.deposit.isEmpty else {
+      throw GRPCStatus(.invalidArgument, "a deposit needs a numbered write")
+    }
     var (data, written) = (first.data, UInt64(0))
     while true {
       if !data.isEmpty {
@@ -211,9 +214,9 @@ extension FilesRPCService {
         // Appends of other clients must not come between the write and the question where it ends.
         if open.isAppending { await self.appending.lock(open.inode) }
         defer { if open.isAppending { self.appending.unlock(open.inode) } }
-        try await client.files.write(request.data, to: open.handle, at: request.offset)
+        let count = try await self.write(request, to: open.handle, of: client)
         var response = Wormfs_WriteResponse()
-        (response.written, response.offset) = (UInt64(request.data.count), request.offset)
+        (response.written, response.offset) = (UInt64(count), request.offset)
         if request.brief && !open.isAppending { return response }
         let attributes = try await client.files.attributes(of: open.inode)
         if open.isAppending { response.offset = attributes.size - min(attributes.size, response.written) }

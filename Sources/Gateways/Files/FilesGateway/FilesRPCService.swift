@@ -24,8 +24,10 @@ public final class FilesRPCService: Sendable {
     public var sessionsMaximum = 1000
     /// Distinguishes this run of the machine from others.
     public var bootID = ""
-    /// A cluster offers direct reads, see `DirectReadServer`, and records numbered requests.
+    /// A cluster records numbered requests.
     public var isInCluster = false
+    /// Nil on a single node.
+    public var content: ContentServer?
 
     public init() {}
   }

@@ -6,7 +6,7 @@ import GRPC
 import HTTP
 public import HTTPServer
 public import Log
-public import Namespace
+import Namespace
 public import Observability
 public import Runtime
 import TLS
@@ -88,17 +88,6 @@ public final class FilesServer: Service {
     }
   }
 
-  /// Finds a file that a client reads through another node of a cluster.
-  public func handle(of file: SessionFile) throws(FileOperationError) -> (
-    files: any FileOperations, handle: FileHandle
-  ) {
-    guard let service = running.withLock({ $0?.service }), let user = principals.user(file.user),
-      let session = service.sessions.session(named: file.session, of: file.user)
-    else { throw FileSession.ended }
-    let client = FilesRPCService.Client(user: user, session: session)
-    return (client.files, try service.handle(file.handle, of: client).handle)
-  }
-
   private func router(_ service: FilesRPCService) throws -> GRPCRouter {
     let described = [service.service, health.service]
     let services = described + (try GRPCReflection(of: described)).services
@@ -119,24 +108,41 @@ public final class FilesServer: Service {
   }
 }
 
-extension FilesServer.Configuration {
-  func http(name: String, principals: PrincipalTable, time: any TimeSource, logger: Logger) throws
-    -> HTTPServer.Configuration
-  {
+extension PrincipalTable {
+  /// Returns nil if the user of a connection has been removed, or has got another key.
+  func user(of security: TLSInfo) -> FileUser? {
+    guard let name = security.preSharedKeyIdentity, let user = user(name) else { return nil }
+    return user.key.withUnsafeBytes { SHA256.hash($0) } == security.preSharedKeyDigest ? user : nil
+  }
+
+  func tls(offering protocols: [String], time: any TimeSource, logger: Logger) throws -> TLSServerContext {
     var tls = TLSServerConfiguration()
-    tls.applicationProtocols = ["h2"]
+    tls.applicationProtocols = protocols
     tls.minimumVersion = .v1_3
     tls.resumesSessions = false
     let refusals = LogThrottle(every: .seconds(1), time: time)
     tls.preSharedKeys = { name in
-      let key = principals.user(name)?.key
+      let key = self.user(name)?.key
       if key == nil {
         refusals.log("unknown user refused", ["user": .string(String(name.prefix(255)))], to: logger)
       }
       return key
     }
+    return try TLSServerContext(tls, time: time)
+  }
+}
+
+extension FilesServer.Configuration {
+  func http(name: String, principals: PrincipalTable, time: any TimeSource, logger: Logger) throws
+    -> HTTPServer.Configuration
+  {
     var http = HTTPServer.Configuration(name: name, addresses: addresses)
-    http.tls = try TLSServerContext(tls, time: time)
+    var protocols = ["h2"]
+    if let content = service.content {
+      protocols.append(ContentProtocol.name)
+      http.otherProtocol = (name: ContentProtocol.name, serve: { await content.serve($0) })
+    }
+    http.tls = try principals.tls(offering: protocols, time: time, logger: logger)
     let connections = UserConnections(principals, logger: logger)
     http.onHTTP2Connection = { connections.track($0) }
     // Open files may belong to a connection.
@@ -176,8 +182,7 @@ private final class UserConnections: Sendable {
 
   private func check(_ connection: HTTPServerConnection) {
     guard let security = connection.security, let name = security.preSharedKeyIdentity else { return }
-    let current = principals.user(name)?.key.withUnsafeBytes { SHA256.hash($0) }
-    if let current, current == security.preSharedKeyDigest { return }
+    if principals.user(of: security) != nil { return }
     logger.info("closing connection of a removed user", ["user": .string(name)])
     connection.abort()
   }

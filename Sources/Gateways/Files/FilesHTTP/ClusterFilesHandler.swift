@@ -1,4 +1,4 @@
-import Core
+public import Core
 import Crypto
 public import FileInterface
 public import FilesProtocol
@@ -12,7 +12,12 @@ public import Runtime
 public struct ClusterFilesHandler: HTTPHandler, FilesResponder {
   /// Returns the files for one request; nil if the leader has to answer, as for a path that has locks to report.
   public typealias Files = @Sendable (FileUser, _ unlessLocked: PathLock.Path?) async -> (any FileReading)?
-  public typealias Forward = @Sendable (inout Exchange) async throws(HTTPError) -> Void
+  public typealias Forward = @Sendable (inout Exchange, Body?) async throws(HTTPError) -> Void
+  /// Takes the place of the body of a forwarded request.
+  public typealias Body = (
+    fields: HTTPFields, next: @Sendable (inout Exchange) async throws -> ByteBuffer?,
+    stop: @Sendable () -> Void
+  )
 
   private struct Request: ReadingRequest {
     let head: HTTPRequestHead
@@ -32,18 +37,24 @@ public struct ClusterFilesHandler: HTTPHandler, FilesResponder {
   private let leading: @Sendable () -> FilesHTTPHandler?
   private let files: Files
   private let forward: Forward
+  private let deposits: DepositTable
 
   /// - Parameter leading: returns nil until this node runs the file system.
   public init(
-    time: any TimeSource, users: @escaping @Sendable (String) -> FileUser?,
+    deposits: DepositTable, time: any TimeSource, users: @escaping @Sendable (String) -> FileUser?,
     leading: @escaping @Sendable () -> FilesHTTPHandler?, files: @escaping Files, forward: @escaping Forward
   ) {
     (self.time, self.users, self.leading, self.files, self.forward) = (time, users, leading, files, forward)
+    self.deposits = deposits
   }
 
   public func respond(to exchange: inout Exchange) async throws(HTTPError) {
     if let handler = leading() { return try await handler.respond(to: &exchange) }
-    guard let request = try await ownRequest(exchange.request) else { return try await forward(&exchange) }
+    guard let request = try await ownRequest(exchange.request) else {
+      let (head, length) = (exchange.request, exchange.bodyLength)
+      let upload = (try? authenticate(head)).flatMap { DepositedUpload(head, length, of: $0, in: deposits) }
+      return try await forward(&exchange, upload?.body)
+    }
     exchange.identify(user: request.user.name)
     try await answer(&exchange) { exchange in
       switch request.head.method {

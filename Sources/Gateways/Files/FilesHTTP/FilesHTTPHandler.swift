@@ -17,6 +17,8 @@ public final class FilesHTTPHandler: HTTPHandler, FilesResponder {
     public var fileBytesMaximum: UInt64
     /// The time after its last change at which an unfinished upload is removed.
     public var uploadsKept: Duration
+    /// Nil on a single node.
+    public var content: (any ContentNode)?
     var checksPermissions = true
 
     public init(fileBytesMaximum: UInt64, uploadsKept: Duration) {

@@ -53,9 +53,3 @@ extension FileOperationError {
     }
   }
 }
-
-/// Reads that a follower in a cluster serves itself, on connections of their own.
-public enum DirectReads {
-  /// The TLS server name of these connections. A follower relays all others to the leader, without decrypting them.
-  public static let serverName = "direct-reads.varve.invalid"
-}

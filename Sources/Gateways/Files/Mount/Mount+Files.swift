@@ -68,7 +68,7 @@ extension Mount {
       let isFromPageCache = information.pointee.writepage != 0
       let appends = information.pointee.flags & O_APPEND != 0 && !isFromPageCache
       let isSynchronous = information.pointee.flags & O_DSYNC != 0 && !isFromPageCache
-      request.execute { request, mount throws(FileOperationError) in
+      request.executeWrite { request, mount throws(FileOperationError) in
         let handle = try await file.handle(appends: appends, for: request.caller, mount.operations)
         try await file.write(written, through: handle, at: UInt64(offset), mount.operations)
         // The kernel follows such a write with an fsync only if it has passed through the page cache.

@@ -138,6 +138,7 @@ extension MountRequest {
     }
     let task = channel.spawn {
       do throws(FileOperationError) {
+        try await mount.operations.settleWrites()
         try await work(self, mount)
       } catch {
         fail(error.number)

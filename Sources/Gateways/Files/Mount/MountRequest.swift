@@ -50,8 +50,15 @@ struct MountRequest: @unchecked Sendable {
     return NewNode(kind, mode: mode & 0o7777 & ~umask, maskedBits: mode & umask)
   }
 
-  /// Executes `work` after the callback.
+  /// Executes `work` after the callback, and after all writes that have returned.
   func execute(_ work: @escaping Work) {
+    executeWrite { request, mount throws(FileOperationError) in
+      try await mount.operations.settleWrites()
+      try await work(request, mount)
+    }
+  }
+
+  func executeWrite(_ work: @escaping Work) {
     guard let channel = MountChannel.current(of: mount) else { return fail(.inputOutput) }
     channel.enqueue(self, work)
   }

@@ -1,4 +1,4 @@
-import Core
+package import Core
 package import HTTP
 package import HTTPServer
 import LibP2P
@@ -10,6 +10,12 @@ package import Runtime
 
 /// Both sides of the relay: a follower passes the bytes of a connection to the leader, whose server sees the client's own address.
 package final class Relay: Sendable {
+  /// Takes the place of the body of a forwarded request, with further fields. `stop` is called when the leader needs no more.
+  package typealias Body = (
+    fields: HTTPFields, next: @Sendable (inout Exchange) async throws -> ByteBuffer?,
+    stop: @Sendable () -> Void
+  )
+
   private static let protocolName = "/varve/relay/1"
   /// Shorter than the time for which other nodes let a connection wait.
   private static let drainMaximum = Duration.seconds(3)
@@ -27,7 +33,7 @@ package final class Relay: Sendable {
     /// The servers that run on this node.
     var servers: [String: HTTPServer] = [:]
     /// See `divert`, by the names of the ports.
-    var diversions: [String: (serverName: [UInt8], server: HTTPServer)] = [:]
+    var diversions: [String: (serverName: [UInt8], server: SocketServer.Handler)] = [:]
   }
 
   package let network: PeerNetwork
@@ -100,11 +106,11 @@ package final class Relay: Sendable {
   // MARK: On a follower
 
   /// Passes the TLS connections of a port that have a server name to a server of this node, instead of the leader's.
-  package func divert(serverName: String, of port: String, to server: HTTPServer) {
+  package func divert(serverName: String, of port: String, to server: @escaping SocketServer.Handler) {
     state.withLock { $0.diversions[port] = (Array(serverName.utf8), server) }
   }
 
-  private func diversion(of client: inout Connection, on port: String) async throws -> HTTPServer? {
+  private func diversion(of client: inout Connection, on port: String) async throws -> SocketServer.Handler? {
     guard let (serverName, server) = state.withLock({ $0.diversions[port] }) else { return nil }
     _ = try await client.receive(until: client.loop.deadline(in: Self.helloTimeout))
     // The name is plain text in the ClientHello. If it is missed, the leader serves the client as well.
@@ -114,26 +120,28 @@ package final class Relay: Sendable {
 
   private func relay(_ client: consuming Connection, to name: String) async {
     var client = client
-    let local: HTTPServer?
+    let local: SocketServer.Handler?
     do { local = try await diversion(of: &client, on: name) } catch {
       return logger.debug("connection not relayed", ["port": .string(name), "cause": .error(error)])
     }
+    if let local { return await local(client) }
     let ((near, far), loop, peer) = (RelayPipe.pair(), client.loop, client.peerAddress)
-    async let _: Void = forward(far, of: peer, to: name, or: local, on: loop)
+    async let _: Void = forward(far, of: peer, to: name, on: loop)
     await near.run(client, isClient: true)
   }
 
   /// Has the leader answer one request that a server of this node has received. Both bodies are streamed.
-  package func forward(_ exchange: inout Exchange, of port: String) async throws(HTTPError) {
+  package func forward(_ exchange: inout Exchange, of port: String, body: Body? = nil) async throws(HTTPError)
+  {
     let ((near, far), loop, peer) = (RelayPipe.pair(), exchange.loop, exchange.peer)
-    async let _: Void = forward(far, of: peer, to: port + Self.requestsSuffix, or: nil, on: loop)
+    async let _: Void = forward(far, of: peer, to: port + Self.requestsSuffix, on: loop)
     defer { near.abort() }
-    var request = RelayedRequest(near, method: exchange.request.method)
+    var request = RelayedRequest(near, method: exchange.request.method, body: body)
     do { try await request.run(&exchange) } catch { throw .response(to: error) }
   }
 
   private func forward(
-    _ pipe: RelayPipe, of client: SocketAddress?, to name: String, or local: HTTPServer?, on loop: EventLoop
+    _ pipe: RelayPipe, of client: SocketAddress?, to name: String, on loop: EventLoop
   ) async {
     relayed.increment()
     defer { relayed.decrement() }
@@ -146,7 +154,7 @@ package final class Relay: Sendable {
     var cause = "the cluster has no leader"
     while loop.now < deadline && !Task.isCancelled {
       do {
-        if let server = local ?? state.withLock({ $0.servers[request.server] }) {
+        if let server = state.withLock({ $0.servers[request.server] }) {
           isTaken.withLock { $0 = true }
           return try await connect(pipe, to: server, for: request)
         }
@@ -186,6 +194,8 @@ package final class Relay: Sendable {
   ) throws {
     var inner = port
     (inner.addresses, inner.tls, inner.pageGuard) = ([], nil, nil)
+    // The forwarding node times the client. A `Body` may be far slower than the content for which it stands.
+    inner.timeouts.body = .seconds(365 * 86_400)
     let server = try HTTPServer(
       inner, on: loops, time: scope.time, metrics: scope.metrics, logger: scope.logger, handler: handler)
     state.withLock { $0.servers[port.name + Self.requestsSuffix] = server }

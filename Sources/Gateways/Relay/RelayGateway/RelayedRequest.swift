@@ -13,11 +13,12 @@ struct RelayedRequest: Sendable {
 
   private let pipe: RelayPipe
   private let method: HTTPMethod
+  private let body: Relay.Body?
   private var limits = HTTP1Limits()
   private var input = ByteBuffer()
 
-  init(_ pipe: RelayPipe, method: HTTPMethod) {
-    (self.pipe, self.method) = (pipe, method)
+  init(_ pipe: RelayPipe, method: HTTPMethod, body: Relay.Body?) {
+    (self.pipe, self.method, self.body) = (pipe, method, body)
     limits.bodyBytesMaximum = 1 << 60
   }
 
@@ -26,14 +27,18 @@ struct RelayedRequest: Sendable {
     for name in Self.ownFields { head.fields.remove(name) }
     // The leader can refuse an upload before the client sends it.
     head.fields.append(["Connection": "close", "Expect": "100-continue", "X-Request-Id": "\(exchange.id)"])
-    HTTP1Writer.append(head, body: exchange.bodyLength, to: &output)
+    if let body { head.fields.append(body.fields) }
+    HTTP1Writer.append(head, body: body == nil ? exchange.bodyLength : .unknown, to: &output)
     // If a pipe takes nothing more, the response or its absence tells the reason.
     _ = await pipe.send(output)
     var response = try await receiveHead()
     if response.head.status.isInformational {
       let hasResponded = LockedValue(false)
       async let last = { [self] in
-        defer { hasResponded.withLock { $0 = true } }
+        defer {
+          hasResponded.withLock { $0 = true }
+          body?.stop()
+        }
         var reader = self
         let response = try await reader.receiveHead()
         return (response, reader.input)
@@ -45,10 +50,11 @@ struct RelayedRequest: Sendable {
   }
 
   private func sendBody(of exchange: inout Exchange, until hasResponded: LockedValue<Bool>) async throws {
-    let isChunked = exchange.bodyLength == .unknown
+    let isChunked = body != nil || exchange.bodyLength == .unknown
     while !hasResponded.withLock({ $0 }) {
       var output = ByteBuffer()
-      guard let piece = try await exchange.nextChunk() else {
+      let next = if let body { try await body.next(&exchange) } else { try await exchange.nextChunk() }
+      guard let piece = next else {
         HTTP1Writer.appendLastChunk(to: &output)
         if isChunked { _ = await pipe.send(output) }
         return

@@ -75,7 +75,7 @@ package struct ClusterBlobStore: BlobStore {
     guard let file = try await send(.find(BlobDirectory.Name(blob))).file else { return nil }
     return .remote(bytes: Int(clamping: file.bytes)) { [reads] range throws(BlobError) in
       do {
-        return try await reads.read(.inode(file.inode), at: UInt64(range.lowerBound), count: range.count)
+        return try await reads.read(inode: file.inode, at: UInt64(range.lowerBound), count: range.count)
       } catch {
         throw .cluster("\(error)")
       }

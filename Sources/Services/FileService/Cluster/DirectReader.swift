@@ -42,18 +42,38 @@ extension LocalFileOperations {
     }
     return parts
   }
+
+  /// Returns the size of a file, and the large stripes in a range whose chunks have all their newest content.
+  package func locateStripes(_ handle: FileHandle, at offset: UInt64, count: Int)
+    async throws(FileOperationError)
+    -> (size: UInt64, stripes: [StripeLocation])
+  {
+    let file = try await beginReading(handle)
+    let (size, stripeBytes) = file.withBuffer { ($0.attributes.size, $0.stripeBytes) }
+    guard offset < size, count > 0, stripeBytes > MemoryBudget.smallMessageBytes else { return (size, []) }
+    let routes = service.chunks.routes
+    var stripes: [StripeLocation] = []
+    for index in offset / stripeBytes...(min(size, offset + UInt64(count)) - 1) / stripeBytes {
+      let length = Int(min(stripeBytes, size - index * stripeBytes))
+      guard length > MemoryBudget.smallMessageBytes,
+        let stripe = try await service.stripe(index, with: 0..<length, of: file),
+        let location = StripeLocation(file.location(of: stripe), on: routes)
+      else { continue }
+      stripes.append(location)
+    }
+    return (size, stripes)
+  }
 }
 
 /// Reads content on any node of a cluster, so that it does not pass the leader.
 public final class DirectReader: Sendable {
-  private let transport: @Sendable (String) throws -> any ChunkTransport
+  private let transport: StripeLocation.Transports
   private let cache: ContentCache
   private let memory = StripeMemory()
   /// The kernel reads ahead with several requests for one stripe.
   private let loading = KeyedMutex<ContentCache.Key>()
 
-  /// - Parameter transport: returns the way to a holder, by its ID.
-  public init(cachedBytesMaximum: Int, transport: @escaping @Sendable (String) throws -> any ChunkTransport) {
+  public init(cachedBytesMaximum: Int, transport: @escaping StripeLocation.Transports) {
     self.transport = transport
     cache = ContentCache(bytesMaximum: cachedBytesMaximum)
   }

@@ -76,10 +76,19 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
   /// INITIALIZE accepts only an empty directory in the holder's files.disk_root.
   public var isRestricted: Bool = false
 
+  /// In a HEARTBEAT: the key of the leader's tickets, and its monotonic clock in nanoseconds.
+  public var ticketKey: ByteBuffer {
+    get { self._ticketKey ?? ByteBuffer() }
+    set { self._ticketKey = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var clock: UInt64 = 0
+
   /// The length of the chunk of each name.
   public var lengths: [UInt32] = []
 
   private var _assignment: Varve_Chunk_V1_Assignment?
+  private var _ticketKey: ByteBuffer?
 
   public init() {}
 
@@ -190,7 +199,9 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     .plain(14, .uint32, MemoryLayout<Self>.offset(of: \.dataBytes)),
     .optional(15, Varve_Chunk_V1_Assignment.self, MemoryLayout<Self>.offset(of: \._assignment)),
     .plain(16, .bool, MemoryLayout<Self>.offset(of: \.isRestricted)),
-    .packed(20, .uint32, MemoryLayout<Self>.offset(of: \.lengths)),
+    .plain(17, .bytes, MemoryLayout<Self>.offset(of: \._ticketKey)),
+    .plain(18, .uint64, MemoryLayout<Self>.offset(of: \.clock)),
+    .packed(19, .uint32, MemoryLayout<Self>.offset(of: \.lengths)),
   ])
 }
 
@@ -409,7 +420,7 @@ public struct Varve_Chunk_V1_Response: Protobuf.Message {
   ])
 }
 
-/// The data chunks of a stripe, which the leader names so that another node reads them from their holders.
+/// Chunks of a stripe, which the leader names so that another node reads or writes them.
 public struct Varve_Chunk_V1_StripeLocation: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -423,6 +434,23 @@ public struct Varve_Chunk_V1_StripeLocation: Protobuf.Message {
   /// The file that has written the stripe.
   public var fileID: String = ""
 
+  /// The offset of the stripe in its file.
+  public var offset: UInt64 = 0
+
+  public var shardBytes: UInt32 = 0
+
+  public var dataChunks: UInt32 = 0
+
+  public var parityChunks: UInt32 = 0
+
+  /// For a write: the optional fields of the chunks' headers.
+  public var headerFields: ByteBuffer {
+    get { self._headerFields ?? ByteBuffer() }
+    set { self._headerFields = newValue.isEmpty ? nil : newValue }
+  }
+
+  private var _headerFields: ByteBuffer?
+
   public init() {}
 
   /// The message `varve.chunk.v1.StripeLocation.Chunk`.
@@ -432,7 +460,7 @@ public struct Varve_Chunk_V1_StripeLocation: Protobuf.Message {
     /// The peer ID of its node.
     public var holder: String = ""
 
-    /// A READ of its file.
+    /// A READ or a WRITE of its file.
     public var request: Varve_Chunk_V1_Request {
       get { self._request?.value ?? Varve_Chunk_V1_Request() }
       set { self._request = Protobuf.ProtobufBox(newValue) }
@@ -455,6 +483,39 @@ public struct Varve_Chunk_V1_StripeLocation: Protobuf.Message {
     .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.contentBytes)),
     .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.checksum)),
     .plain(4, .string, MemoryLayout<Self>.offset(of: \.fileID)),
+    .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.offset)),
+    .plain(6, .uint32, MemoryLayout<Self>.offset(of: \.shardBytes)),
+    .plain(7, .uint32, MemoryLayout<Self>.offset(of: \.dataChunks)),
+    .plain(8, .uint32, MemoryLayout<Self>.offset(of: \.parityChunks)),
+    .plain(9, .bytes, MemoryLayout<Self>.offset(of: \._headerFields)),
+  ])
+}
+
+/// The right of a user to read one chunk. A client gets it behind its HMAC-SHA256.
+public struct Varve_Chunk_V1_Ticket: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// With that chunk only.
+  public var location: Varve_Chunk_V1_StripeLocation {
+    get { self._location ?? Varve_Chunk_V1_StripeLocation() }
+    set { self._location = newValue }
+  }
+  public var hasLocation: Bool { self._location != nil }
+  public mutating func clearLocation() { self._location = nil }
+
+  public var user: String = ""
+
+  /// By the leader's `clock`.
+  public var expiry: UInt64 = 0
+
+  private var _location: Varve_Chunk_V1_StripeLocation?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.chunk.v1.Ticket", [
+    .optional(1, Varve_Chunk_V1_StripeLocation.self, MemoryLayout<Self>.offset(of: \._location)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.user)),
+    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.expiry)),
   ])
 }
 

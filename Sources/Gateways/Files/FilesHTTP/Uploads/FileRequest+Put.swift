@@ -16,7 +16,9 @@ extension FileRequest {
       throw HTTPError.badRequest(code: "partial_put", "PUT takes whole files; use tus for parts")
     }
     let maximum = server.configuration.fileBytesMaximum
-    try checkBody(exchange.bodyLength, maximum: maximum)
+    let deposited = head.fields[DepositedUpload.field].map { max(Int($0) ?? 0, 0) }
+    let length = deposited.map { HTTPBodyLength.exactly($0) } ?? exchange.bodyLength
+    try checkBody(length, maximum: maximum)
     let entry = try await writableEntry()
     if case .exactly(let count) = exchange.bodyLength, files.storesAtOnce(bytes: Int(count)) {
       var content = ByteBuffer()
@@ -29,9 +31,10 @@ extension FileRequest {
       return try await server.paths.withLock(path) { try await store(content, through: staged) }
     }
     return try await stage(for: entry, access(of: entry)) { file in
-      if case .exactly(let count) = exchange.bodyLength {
+      if case .exactly(let count) = length {
         try await files.checkSpace(forUploadOf: UInt64(count), to: file.handle)
       }
+      if let deposited { return try await receiveDeposits(deposited, of: &exchange, to: file.handle) }
       try await receive(at: 0, end: maximum) {
         try await exchange.nextChunk()
       } write: { bytes, offset in

@@ -1247,6 +1247,80 @@ public struct Wormfs_ReadResponse: Protobuf.Message {
   ])
 }
 
+/// The message `wormfs.LocateResponse`.
+public struct Wormfs_LocateResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// In order. What lies between them takes a Read.
+  public var extents: [Wormfs_LocateResponse.Extent] = []
+
+  /// The size of the file.
+  public var size: UInt64 = 0
+
+  public init() {}
+
+  /// A range of the file that one chunk has.
+  public struct Extent: Protobuf.Message {
+    public var unknownFields = Protobuf.UnknownStorage()
+
+    public var offset: UInt64 = 0
+
+    public var length: UInt32 = 0
+
+    /// The ID of the node that holds the chunk.
+    public var node: String = ""
+
+    /// Lets the caller's user read the chunk for 30 seconds.
+    public var ticket: ByteBuffer {
+      get { self._ticket ?? ByteBuffer() }
+      set { self._ticket = newValue.isEmpty ? nil : newValue }
+    }
+
+    private var _ticket: ByteBuffer?
+
+    public init() {}
+
+    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.LocateResponse.Extent", [
+      .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.offset)),
+      .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.length)),
+      .plain(3, .string, MemoryLayout<Self>.offset(of: \.node)),
+      .plain(4, .bytes, MemoryLayout<Self>.offset(of: \._ticket)),
+    ])
+  }
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.LocateResponse", [
+    .repeated(1, Wormfs_LocateResponse.Extent.self, MemoryLayout<Self>.offset(of: \.extents)),
+    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.size)),
+  ])
+}
+
+/// A request to any node of a cluster, on a TLS connection with the ALPN name varve-content/1. Each frame of such a connection follows
+/// its length in four bytes, big-endian. The node's first frame has its ID. It responds to a request with a frame, which is empty for a refusal.
+public struct Wormfs_ContentRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// With a ticket, the response has a range of its extent. Without one, the response is the name of a new deposit: the client then sends
+  /// a frame of `length` bytes, at most 8 MiB, and gets an empty one. The deposit ends with the next request, or with the connection.
+  public var ticket: ByteBuffer {
+    get { self._ticket ?? ByteBuffer() }
+    set { self._ticket = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var offset: UInt32 = 0
+
+  public var length: UInt32 = 0
+
+  private var _ticket: ByteBuffer?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.ContentRequest", [
+    .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._ticket)),
+    .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.offset)),
+    .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.length)),
+  ])
+}
+
 /// The message `wormfs.WriteRequest`.
 public struct Wormfs_WriteRequest: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -1269,11 +1343,18 @@ public struct Wormfs_WriteRequest: Protobuf.Message {
   /// The response has no attributes.
   public var brief: Bool = false
 
+  /// In a numbered write, the name of a deposit that takes the place of `data`: see ContentRequest.
+  public var deposit: ByteBuffer {
+    get { self._deposit ?? ByteBuffer() }
+    set { self._deposit = newValue.isEmpty ? nil : newValue }
+  }
+
   /// See OpenSession. Such a write has one request.
   public var request: UInt64 = 0
 
   private var _handle: ByteBuffer?
   private var _data: ByteBuffer?
+  private var _deposit: ByteBuffer?
 
   public init() {}
 
@@ -1283,6 +1364,7 @@ public struct Wormfs_WriteRequest: Protobuf.Message {
     .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.expectedGeneration)),
     .plain(4, .bytes, MemoryLayout<Self>.offset(of: \._data)),
     .plain(5, .bool, MemoryLayout<Self>.offset(of: \.brief)),
+    .plain(9, .bytes, MemoryLayout<Self>.offset(of: \._deposit)),
     .plain(14, .uint64, MemoryLayout<Self>.offset(of: \.request)),
   ])
 }
@@ -1747,7 +1829,7 @@ public struct Wormfs_OpenSessionResponse: Protobuf.Message {
   /// The state of the node's log, as in the trailer `wormfs-mark`. Empty from nodes without `CheckMark`.
   public var mark: String = ""
 
-  /// True in a cluster. On a connection with the TLS server name direct-reads.varve.invalid, any node then serves Read itself.
+  /// True in a cluster. Any node then takes a ContentRequest.
   public var directReads: Bool = false
 
   /// True in a cluster. The log then has each numbered request that has changed names or attributes, for CheckRequest.
@@ -2500,7 +2582,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      Co1lChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      Cv5nChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIs8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2564,115 +2646,120 @@ public enum Wormfs_WormFSService {
       CgZoYW5kbGUYASABKAxSBmhhbmRsZRIgCgRhdHRyGAIgASgLMgwud29ybWZzLkF0dHJSBGF0dHISJAoEbG9jaxgDIAEoCzIQLndv\
       cm1mcy5Mb2NrSW5mb1IEbG9jaxIYCgdjb250ZW50GAQgASgMUgdjb250ZW50IlUKC1JlYWRSZXF1ZXN0EhYKBmhhbmRsZRgBIAEo\
       DFIGaGFuZGxlEhYKBm9mZnNldBgCIAEoBFIGb2Zmc2V0EhYKBmxlbmd0aBgDIAEoDVIGbGVuZ3RoIkwKDFJlYWRSZXNwb25zZRIW\
-      CgZvZmZzZXQYASABKARSBm9mZnNldBISCgRkYXRhGAIgASgMUgRkYXRhEhAKA2VvZhgDIAEoCFIDZW9mIrMBCgxXcml0ZVJlcXVl\
-      c3QSFgoGaGFuZGxlGAEgASgMUgZoYW5kbGUSFgoGb2Zmc2V0GAIgASgEUgZvZmZzZXQSLwoTZXhwZWN0ZWRfZ2VuZXJhdGlvbhgD\
-      IAEoBFISZXhwZWN0ZWRHZW5lcmF0aW9uEhIKBGRhdGEYBCABKAxSBGRhdGESFAoFYnJpZWYYBSABKAhSBWJyaWVmEhgKB3JlcXVl\
-      c3QYDiABKARSB3JlcXVlc3QiYwoNV3JpdGVSZXNwb25zZRIYCgd3cml0dGVuGAEgASgEUgd3cml0dGVuEiAKBGF0dHIYAiABKAsy\
-      DC53b3JtZnMuQXR0clIEYXR0chIWCgZvZmZzZXQYAyABKARSBm9mZnNldCKhAQoQRmFsbG9jYXRlUmVxdWVzdBIdCgNyZWYYASAB\
-      KAsyCy53b3JtZnMuUmVmUgNyZWYSEgoEc2l6ZRgCIAEoBFIEc2l6ZRISCgRtb2RlGAMgASgNUgRtb2RlEhYKBm9mZnNldBgEIAEo\
-      BFIGb2Zmc2V0EhQKBWJyaWVmGAUgASgIUgVicmllZhIYCgdyZXF1ZXN0GA4gASgEUgdyZXF1ZXN0ImoKDFNoYXJlUmVxdWVzdBIW\
-      CgZoYW5kbGUYASABKAxSBmhhbmRsZRIWCgZzb3VyY2UYAiABKAxSBnNvdXJjZRIWCgZvZmZzZXQYAyABKARSBm9mZnNldBISCgRz\
-      aXplGAQgASgEUgRzaXplIkUKDVNoYXJlUmVzcG9uc2USEgoEc2l6ZRgBIAEoBFIEc2l6ZRIgCgRhdHRyGAIgASgLMgwud29ybWZz\
-      LkF0dHJSBGF0dHIiwQEKDUhhbmRsZVJlcXVlc3QSFgoGaGFuZGxlGAEgASgMUgZoYW5kbGUSGgoIZGF0YXN5bmMYAiABKAhSCGRh\
-      dGFzeW5jEhAKA2lubxgDIAEoBFIDaW5vEhQKBWJyaWVmGAUgASgIUgVicmllZhIuCgZjaGFuZ2UYBiABKAsyFi53b3JtZnMuU2V0\
-      QXR0clJlcXVlc3RSBmNoYW5nZRIkCgZiZWZvcmUYByABKAsyDC53b3JtZnMuQXR0clIGYmVmb3JlIpUBCg1TdHJpcGVSZXF1ZXN0\
-      EhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBIhCgxzdHJpcGVfaW5kZXgYAiABKARSC3N0cmlwZUluZGV4Eh4KCmdlbmVyYXRpb24Y\
-      AyABKARSCmdlbmVyYXRpb24SEgoEZGF0YRgEIAEoDFIEZGF0YRIUCgVjcmMzMhgFIAEoB1IFY3JjMzIingEKDlN0cmlwZVJlc3Bv\
-      bnNlEiEKDHN0cmlwZV9pbmRleBgBIAEoBFILc3RyaXBlSW5kZXgSHgoKZ2VuZXJhdGlvbhgCIAEoBFIKZ2VuZXJhdGlvbhISCgRk\
-      YXRhGAMgASgMUgRkYXRhEhQKBWNyYzMyGAQgASgHUgVjcmMzMhIfCgtzdHJpcGVfc2l6ZRgFIAEoBFIKc3RyaXBlU2l6ZSLDAgoI\
-      TG9ja0luZm8SFwoHbG9ja19pZBgBIAEoDFIGbG9ja0lkEikKBG1vZGUYAiABKA4yFS53b3JtZnMuTG9ja0luZm8uTW9kZVIEbW9k\
-      ZRIUCgVzdGFydBgDIAEoBFIFc3RhcnQSEAoDZW5kGAQgASgEUgNlbmQSFAoFb3duZXIYBSABKAlSBW93bmVyEhUKBnR0bF9tcxgG\
-      IAEoDVIFdHRsTXMSFAoFZXBvY2gYByABKARSBWVwb2NoEiEKDG93bmVyX251bWJlchgIIAEoBFILb3duZXJOdW1iZXISHQoKd2hv\
-      bGVfZmlsZRgJIAEoCFIJd2hvbGVGaWxlEhgKB3Byb2Nlc3MYCiABKA1SB3Byb2Nlc3MiLAoETW9kZRIPCgtVTlNQRUNJRklFRBAA\
-      EggKBFJFQUQQARIJCgVXUklURRACIoUBCgtMb2NrUmVxdWVzdBIdCgNyZWYYASABKAsyCy53b3JtZnMuUmVmUgNyZWYSJAoEbG9j\
-      axgCIAEoCzIQLndvcm1mcy5Mb2NrSW5mb1IEbG9jaxIXCgd3YWl0X21zGAMgASgNUgZ3YWl0TXMSGAoHcmVjbGFpbRgEIAEoCFIH\
-      cmVjbGFpbSJ6CgxMb2NrUmVzcG9uc2USJAoEbG9jaxgBIAEoCzIQLndvcm1mcy5Mb2NrSW5mb1IEbG9jaxIYCgdncmFudGVkGAIg\
-      ASgIUgdncmFudGVkEioKB2Jsb2NrZXIYAyABKAsyEC53b3JtZnMuTG9ja0luZm9SB2Jsb2NrZXIiSAoST3BlblNlc3Npb25SZXF1\
-      ZXN0EhoKCHByZXZpb3VzGAEgASgJUghwcmV2aW91cxIWCgZjbGllbnQYAiABKAlSBmNsaWVudCLNAgoTT3BlblNlc3Npb25SZXNw\
-      b25zZRIYCgdzZXNzaW9uGAEgASgJUgdzZXNzaW9uEhUKBnR0bF9tcxgCIAEoDVIFdHRsTXMSFAoFZXBvY2gYAyABKARSBWVwb2No\
-      EiIKBHVzZXIYBSABKAsyDi53b3JtZnMuQ2FsbGVyUgR1c2VyEhIKBHJvbGUYBiABKAlSBHJvbGUSHAoJbmFtZXNwYWNlGAcgASgM\
-      UgluYW1lc3BhY2USHgoDbm93GAggASgLMgwud29ybWZzLlRpbWVSA25vdxIXCgdib290X2lkGAkgASgJUgZib290SWQSEgoEbWFy\
-      axgKIAEoCVIEbWFyaxIhCgxkaXJlY3RfcmVhZHMYCyABKAhSC2RpcmVjdFJlYWRzEikKEHJlY29yZHNfcmVxdWVzdHMYDCABKAhS\
-      D3JlY29yZHNSZXF1ZXN0cyImChBDaGVja01hcmtSZXF1ZXN0EhIKBG1hcmsYASABKAlSBG1hcmsiMgoRQ2hlY2tNYXJrUmVzcG9u\
-      c2USHQoKaXNfZHVyYWJsZRgBIAEoCFIJaXNEdXJhYmxlInoKE0NoZWNrUmVxdWVzdFJlcXVlc3QSHAoJbmFtZXNwYWNlGAEgASgM\
-      UgluYW1lc3BhY2USGAoHcmVxdWVzdBgCIAEoBFIHcmVxdWVzdBIrCgpzZW50X2FmdGVyGAMgASgLMgwud29ybWZzLlRpbWVSCXNl\
-      bnRBZnRlciKgAQoUQ2hlY2tSZXF1ZXN0UmVzcG9uc2USPgoHb3V0Y29tZRgBIAEoDjIkLndvcm1mcy5DaGVja1JlcXVlc3RSZXNw\
-      b25zZS5PdXRjb21lUgdvdXRjb21lEhAKA2lubxgCIAEoBFIDaW5vIjYKB091dGNvbWUSCwoHVU5LTk9XThAAEgwKCEVYRUNVVEVE\
-      EAESEAoMTk9UX0VYRUNVVEVEEAIiXwoQTGlzdEZpbGVzUmVxdWVzdBIWCgZwcmVmaXgYASABKAlSBnByZWZpeBIWCgZjdXJzb3IY\
-      AiABKAxSBmN1cnNvchIbCglwYWdlX3NpemUYAyABKA1SCHBhZ2VTaXplItMBCghGaWxlSW5mbxIXCgdmaWxlX2lkGAEgASgMUgZm\
-      aWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBISCgRzaXplGAMgASgEUgRzaXplEiEKDHN0cmlwZV9jb3VudBgEIAEoBFILc3RyaXBl\
-      Q291bnQSHwoLY2h1bmtfY291bnQYBSABKARSCmNodW5rQ291bnQSJgoHY3JlYXRlZBgGIAEoCzIMLndvcm1mcy5UaW1lUgdjcmVh\
-      dGVkEhoKCGNoZWNrc3VtGAcgASgHUghjaGVja3N1bSJuChFMaXN0RmlsZXNSZXNwb25zZRImCgVmaWxlcxgBIAMoCzIQLndvcm1m\
-      cy5GaWxlSW5mb1IFZmlsZXMSHwoLbmV4dF9jdXJzb3IYAiABKAxSCm5leHRDdXJzb3ISEAoDZW5kGAMgASgIUgNlbmQizgIKEFN0\
-      b3JlRmlsZVJlcXVlc3QSEgoEcGF0aBgBIAEoCVIEcGF0aBISCgRtb2RlGAIgASgNUgRtb2RlEiYKBnBvbGljeRgDIAEoCzIOLndv\
-      cm1mcy5Qb2xpY3lSBnBvbGljeRISCgRkYXRhGAQgASgMUgRkYXRhEhwKCWV4Y2x1c2l2ZRgFIAEoCFIJZXhjbHVzaXZlEhcKB2Zp\
-      bGVfaWQYBiABKAxSBmZpbGVJZBIiCgVtdGltZRgHIAEoCzIMLndvcm1mcy5UaW1lUgVtdGltZRIXCgRzaXplGAggASgESABSBHNp\
-      emWIAQESGQoFY3JjMzIYCSABKAdIAVIFY3JjMzKIAQESJAoLc291cmNlX21vZGUYCiABKA1IAlIKc291cmNlTW9kZYgBAUIHCgVf\
-      c2l6ZUIICgZfY3JjMzJCDgoMX3NvdXJjZV9tb2RlIlYKEVN0b3JlRmlsZVJlc3BvbnNlEhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJ\
-      ZBISCgRzaXplGAIgASgEUgRzaXplEhQKBWNyYzMyGAMgASgHUgVjcmMzMiI0ChNSZXRyaWV2ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgB\
-      IAEoCzILLndvcm1mcy5SZWZSA3JlZiIqChRSZXRyaWV2ZUZpbGVSZXNwb25zZRISCgRkYXRhGAEgASgMUgRkYXRhIjIKEURlbGV0\
-      ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiJdChRTdG9yYWdlUG9saWN5UmVxdWVzdBIdCgpzY29w\
-      ZV9wYXRoGAEgASgJUglzY29wZVBhdGgSJgoGcG9saWN5GAIgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5Ij8KFVN0b3JhZ2VQ\
-      b2xpY3lSZXNwb25zZRImCgZwb2xpY3kYASABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiLAoRTm9kZUhlYWx0aFJlcXVlc3QS\
-      FwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkIrkBCgpEaXNrU3RhdHVzEhcKB2Rpc2tfaWQYASABKAlSBmRpc2tJZBISCgRwYXRoGAIg\
-      ASgJUgRwYXRoEh8KC3RvdGFsX2J5dGVzGAMgASgEUgp0b3RhbEJ5dGVzEh0KCmZyZWVfYnl0ZXMYBCABKARSCWZyZWVCeXRlcxIU\
-      CgVzdGF0ZRgFIAEoCVIFc3RhdGUSFAoFZXJyb3IYBiABKAlSBWVycm9yEhIKBG5hbWUYByABKAlSBG5hbWUi+wEKCk5vZGVTdGF0\
-      dXMSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhcKB3BlZXJfaWQYAiABKAlSBnBlZXJJZBIUCgVzdGF0ZRgDIAEoCVIFc3RhdGUS\
-      KQoJbGFzdF9zZWVuGAQgASgLMgwud29ybWZzLlRpbWVSCGxhc3RTZWVuEhUKBnJ0dF9tcxgFIAEoDVIFcnR0TXMSHwoLYXBwbGll\
-      ZF9zZXEYBiABKARSCmFwcGxpZWRTZXESKAoFZGlza3MYByADKAsyEi53b3JtZnMuRGlza1N0YXR1c1IFZGlza3MSGAoHdmVyc2lv\
-      bhgIIAEoCVIHdmVyc2lvbiKeBAoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEhIKBHRlcm0YASABKARSBHRlcm0SFgoGbWFzdGVyGAIg\
-      ASgJUgZtYXN0ZXISKAoFbm9kZXMYAyADKAsyEi53b3JtZnMuTm9kZVN0YXR1c1IFbm9kZXMSKQoQZGVncmFkZWRfc3RyaXBlcxgE\
-      IAEoBFIPZGVncmFkZWRTdHJpcGVzEiEKDGxvc3Rfc3RyaXBlcxgFIAEoBFILbG9zdFN0cmlwZXMSJQoOcmVwYWlyX2JhY2tsb2cY\
-      BiABKARSDXJlcGFpckJhY2tsb2cSSAoKcmVkdW5kYW5jeRgHIAMoCzIoLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2UuUmVk\
-      dW5kYW5jeVIKcmVkdW5kYW5jeRIlCg5uYXJyb3dfc3RyaXBlcxgIIAEoBFINbmFycm93U3RyaXBlcxIaCghhY3Rpdml0eRgJIAEo\
-      CVIIYWN0aXZpdHkSKQoQZXhhbWluZWRfc3RyaXBlcxgKIAEoBFIPZXhhbWluZWRTdHJpcGVzEiMKDXRvdGFsX3N0cmlwZXMYCyAB\
-      KARSDHRvdGFsU3RyaXBlcxpdCgpSZWR1bmRhbmN5Eh8KC3NwYXJlX2Rpc2tzGAEgASgNUgpzcGFyZURpc2tzEhgKB3N0cmlwZXMY\
-      AiABKARSB3N0cmlwZXMSFAoFYnl0ZXMYAyABKARSBWJ5dGVzIogBChFMaXN0Tm9kZXNSZXNwb25zZRI0CgVub2RlcxgBIAMoCzIe\
-      Lndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZS5Ob2RlUgVub2Rlcxo9CgROb2RlEhcKB25vZGVfaWQYASABKAlSBm5vZGVJZBIcCglh\
-      ZGRyZXNzZXMYAiADKAlSCWFkZHJlc3NlcyKiAQoTSGVhbHRoQ2hlY2tSZXNwb25zZRI6CgZzdGF0dXMYASABKA4yIi53b3JtZnMu\
-      SGVhbHRoQ2hlY2tSZXNwb25zZS5TdGF0dXNSBnN0YXR1cxIaCghwcm9ibGVtcxgCIAMoCVIIcHJvYmxlbXMiMwoGU3RhdHVzEgsK\
-      B1VOS05PV04QABILCgdTRVJWSU5HEAESDwoLTk9UX1NFUlZJTkcQAiLeAQoJTWV0YUV2ZW50EhAKA3NlcRgBIAEoBFIDc2VxEioK\
-      BGtpbmQYAiABKA4yFi53b3JtZnMuTWV0YUV2ZW50LktpbmRSBGtpbmQSEAoDaW5vGAMgASgEUgNpbm8SFgoGcGFyZW50GAQgASgE\
-      UgZwYXJlbnQSHgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2VuZXJhdGlvbhISCgRuYW1lGAYgASgMUgRuYW1lIjUKBEtpbmQSDwoLVU5T\
-      UEVDSUZJRUQQABIJCgVJTk9ERRABEggKBE5BTUUQAhIHCgNBTEwQAzKbFgoNV29ybUZTU2VydmljZRI1CgZMb29rdXASFS53b3Jt\
-      ZnMuTG9va3VwUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHR2V0QXR0chIWLndvcm1mcy5HZXRBdHRyUmVxdWVzdBoU\
-      Lndvcm1mcy5BdHRyUmVzcG9uc2USNwoHU2V0QXR0chIWLndvcm1mcy5TZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9u\
-      c2USOQoIVHJ1bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa2RpchIULndv\
-      cm1mcy5Na2RpclJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEi0KBVJtZGlyEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53\
-      b3JtZnMuRW1wdHkSLgoGVW5saW5rEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGUmVuYW1lEhUud29y\
-      bWZzLlJlbmFtZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSNwoHU3ltbGluaxIWLndvcm1mcy5TeW1saW5rUmVxdWVzdBoULndvcm1m\
-      cy5BdHRyUmVzcG9uc2USPQoIUmVhZExpbmsSFy53b3JtZnMuUmVhZExpbmtSZXF1ZXN0Ghgud29ybWZzLlJlYWRMaW5rUmVzcG9u\
-      c2USMQoETGluaxITLndvcm1mcy5MaW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtub2QSFC53b3JtZnMuTWtu\
-      b2RSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI8CgdSZWFkRGlyEhYud29ybWZzLlJlYWREaXJSZXF1ZXN0Ghcud29ybWZz\
-      LlJlYWREaXJSZXNwb25zZTABEjoKCEdldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoYLndvcm1mcy5HZXRYYXR0clJlc3Bv\
-      bnNlEi8KCFNldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRI8CglMaXN0WGF0dHISFC53b3JtZnMu\
-      WGF0dHJSZXF1ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJlc3BvbnNlEjIKC1JlbW92ZVhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVz\
-      dBoNLndvcm1mcy5FbXB0eRIvCgZTdGF0RnMSDS53b3JtZnMuRW1wdHkaFi53b3JtZnMuU3RhdEZzUmVzcG9uc2USNwoGQ3JlYXRl\
-      EhUud29ybWZzLkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMuQ3JlYXRlUmVzcG9uc2USMQoET3BlbhITLndvcm1mcy5PcGVuUmVxdWVz\
-      dBoULndvcm1mcy5PcGVuUmVzcG9uc2USMwoEUmVhZBITLndvcm1mcy5SZWFkUmVxdWVzdBoULndvcm1mcy5SZWFkUmVzcG9uc2Uw\
-      ARI2CgVXcml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3QaFS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndv\
-      cm1mcy5GYWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVTaGFyZRIULndvcm1mcy5TaGFyZVJlcXVlc3Qa\
-      FS53b3JtZnMuU2hhcmVSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25z\
-      ZRI0CgVGc3luYxIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZz\
-      LkhhbmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoW\
-      Lndvcm1mcy5TdHJpcGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3Ry\
-      aXBlUmVzcG9uc2UoARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJ\
-      UmVuZXdMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1m\
-      cy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3Jt\
-      ZnMuTG9ja1Jlc3BvbnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vz\
-      c2lvblJlc3BvbnNlEiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJACglDaGVja01hcmsSGC53\
-      b3JtZnMuQ2hlY2tNYXJrUmVxdWVzdBoZLndvcm1mcy5DaGVja01hcmtSZXNwb25zZRJJCgxDaGVja1JlcXVlc3QSGy53b3JtZnMu\
-      Q2hlY2tSZXF1ZXN0UmVxdWVzdBocLndvcm1mcy5DaGVja1JlcXVlc3RSZXNwb25zZRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlz\
-      dEZpbGVzUmVxdWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEkIKCVN0b3JlRmlsZRIYLndvcm1mcy5TdG9yZUZpbGVS\
-      ZXF1ZXN0Ghkud29ybWZzLlN0b3JlRmlsZVJlc3BvbnNlKAESSwoMUmV0cmlldmVGaWxlEhsud29ybWZzLlJldHJpZXZlRmlsZVJl\
-      cXVlc3QaHC53b3JtZnMuUmV0cmlldmVGaWxlUmVzcG9uc2UwARI2CgpEZWxldGVGaWxlEhkud29ybWZzLkRlbGV0ZUZpbGVSZXF1\
-      ZXN0Gg0ud29ybWZzLkVtcHR5Ek8KEFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3Jt\
-      ZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3Qa\
-      HS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMu\
-      Q2x1c3RlclN0YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMu\
-      Q2x1c3RlclN0YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25z\
-      ZRI5CgtIZWFsdGhDaGVjaxINLndvcm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRz\
-      Eg0ud29ybWZzLkVtcHR5GhEud29ybWZzLk1ldGFFdmVudDABYgZwcm90bzM=
+      CgZvZmZzZXQYASABKARSBm9mZnNldBISCgRkYXRhGAIgASgMUgRkYXRhEhAKA2VvZhgDIAEoCFIDZW9mIsMBCg5Mb2NhdGVSZXNw\
+      b25zZRI3CgdleHRlbnRzGAEgAygLMh0ud29ybWZzLkxvY2F0ZVJlc3BvbnNlLkV4dGVudFIHZXh0ZW50cxISCgRzaXplGAIgASgE\
+      UgRzaXplGmQKBkV4dGVudBIWCgZvZmZzZXQYASABKARSBm9mZnNldBIWCgZsZW5ndGgYAiABKA1SBmxlbmd0aBISCgRub2RlGAMg\
+      ASgJUgRub2RlEhYKBnRpY2tldBgEIAEoDFIGdGlja2V0IlgKDkNvbnRlbnRSZXF1ZXN0EhYKBnRpY2tldBgBIAEoDFIGdGlja2V0\
+      EhYKBm9mZnNldBgCIAEoDVIGb2Zmc2V0EhYKBmxlbmd0aBgDIAEoDVIGbGVuZ3RoIs0BCgxXcml0ZVJlcXVlc3QSFgoGaGFuZGxl\
+      GAEgASgMUgZoYW5kbGUSFgoGb2Zmc2V0GAIgASgEUgZvZmZzZXQSLwoTZXhwZWN0ZWRfZ2VuZXJhdGlvbhgDIAEoBFISZXhwZWN0\
+      ZWRHZW5lcmF0aW9uEhIKBGRhdGEYBCABKAxSBGRhdGESFAoFYnJpZWYYBSABKAhSBWJyaWVmEhgKB2RlcG9zaXQYCSABKAxSB2Rl\
+      cG9zaXQSGAoHcmVxdWVzdBgOIAEoBFIHcmVxdWVzdCJjCg1Xcml0ZVJlc3BvbnNlEhgKB3dyaXR0ZW4YASABKARSB3dyaXR0ZW4S\
+      IAoEYXR0chgCIAEoCzIMLndvcm1mcy5BdHRyUgRhdHRyEhYKBm9mZnNldBgDIAEoBFIGb2Zmc2V0IqEBChBGYWxsb2NhdGVSZXF1\
+      ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZhISCgRzaXplGAIgASgEUgRzaXplEhIKBG1vZGUYAyABKA1SBG1vZGUS\
+      FgoGb2Zmc2V0GAQgASgEUgZvZmZzZXQSFAoFYnJpZWYYBSABKAhSBWJyaWVmEhgKB3JlcXVlc3QYDiABKARSB3JlcXVlc3QiagoM\
+      U2hhcmVSZXF1ZXN0EhYKBmhhbmRsZRgBIAEoDFIGaGFuZGxlEhYKBnNvdXJjZRgCIAEoDFIGc291cmNlEhYKBm9mZnNldBgDIAEo\
+      BFIGb2Zmc2V0EhIKBHNpemUYBCABKARSBHNpemUiRQoNU2hhcmVSZXNwb25zZRISCgRzaXplGAEgASgEUgRzaXplEiAKBGF0dHIY\
+      AiABKAsyDC53b3JtZnMuQXR0clIEYXR0ciLBAQoNSGFuZGxlUmVxdWVzdBIWCgZoYW5kbGUYASABKAxSBmhhbmRsZRIaCghkYXRh\
+      c3luYxgCIAEoCFIIZGF0YXN5bmMSEAoDaW5vGAMgASgEUgNpbm8SFAoFYnJpZWYYBSABKAhSBWJyaWVmEi4KBmNoYW5nZRgGIAEo\
+      CzIWLndvcm1mcy5TZXRBdHRyUmVxdWVzdFIGY2hhbmdlEiQKBmJlZm9yZRgHIAEoCzIMLndvcm1mcy5BdHRyUgZiZWZvcmUilQEK\
+      DVN0cmlwZVJlcXVlc3QSFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEiEKDHN0cmlwZV9pbmRleBgCIAEoBFILc3RyaXBlSW5kZXgS\
+      HgoKZ2VuZXJhdGlvbhgDIAEoBFIKZ2VuZXJhdGlvbhISCgRkYXRhGAQgASgMUgRkYXRhEhQKBWNyYzMyGAUgASgHUgVjcmMzMiKe\
+      AQoOU3RyaXBlUmVzcG9uc2USIQoMc3RyaXBlX2luZGV4GAEgASgEUgtzdHJpcGVJbmRleBIeCgpnZW5lcmF0aW9uGAIgASgEUgpn\
+      ZW5lcmF0aW9uEhIKBGRhdGEYAyABKAxSBGRhdGESFAoFY3JjMzIYBCABKAdSBWNyYzMyEh8KC3N0cmlwZV9zaXplGAUgASgEUgpz\
+      dHJpcGVTaXplIsMCCghMb2NrSW5mbxIXCgdsb2NrX2lkGAEgASgMUgZsb2NrSWQSKQoEbW9kZRgCIAEoDjIVLndvcm1mcy5Mb2Nr\
+      SW5mby5Nb2RlUgRtb2RlEhQKBXN0YXJ0GAMgASgEUgVzdGFydBIQCgNlbmQYBCABKARSA2VuZBIUCgVvd25lchgFIAEoCVIFb3du\
+      ZXISFQoGdHRsX21zGAYgASgNUgV0dGxNcxIUCgVlcG9jaBgHIAEoBFIFZXBvY2gSIQoMb3duZXJfbnVtYmVyGAggASgEUgtvd25l\
+      ck51bWJlchIdCgp3aG9sZV9maWxlGAkgASgIUgl3aG9sZUZpbGUSGAoHcHJvY2VzcxgKIAEoDVIHcHJvY2VzcyIsCgRNb2RlEg8K\
+      C1VOU1BFQ0lGSUVEEAASCAoEUkVBRBABEgkKBVdSSVRFEAIihQEKC0xvY2tSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5S\
+      ZWZSA3JlZhIkCgRsb2NrGAIgASgLMhAud29ybWZzLkxvY2tJbmZvUgRsb2NrEhcKB3dhaXRfbXMYAyABKA1SBndhaXRNcxIYCgdy\
+      ZWNsYWltGAQgASgIUgdyZWNsYWltInoKDExvY2tSZXNwb25zZRIkCgRsb2NrGAEgASgLMhAud29ybWZzLkxvY2tJbmZvUgRsb2Nr\
+      EhgKB2dyYW50ZWQYAiABKAhSB2dyYW50ZWQSKgoHYmxvY2tlchgDIAEoCzIQLndvcm1mcy5Mb2NrSW5mb1IHYmxvY2tlciJIChJP\
+      cGVuU2Vzc2lvblJlcXVlc3QSGgoIcHJldmlvdXMYASABKAlSCHByZXZpb3VzEhYKBmNsaWVudBgCIAEoCVIGY2xpZW50Is0CChNP\
+      cGVuU2Vzc2lvblJlc3BvbnNlEhgKB3Nlc3Npb24YASABKAlSB3Nlc3Npb24SFQoGdHRsX21zGAIgASgNUgV0dGxNcxIUCgVlcG9j\
+      aBgDIAEoBFIFZXBvY2gSIgoEdXNlchgFIAEoCzIOLndvcm1mcy5DYWxsZXJSBHVzZXISEgoEcm9sZRgGIAEoCVIEcm9sZRIcCglu\
+      YW1lc3BhY2UYByABKAxSCW5hbWVzcGFjZRIeCgNub3cYCCABKAsyDC53b3JtZnMuVGltZVIDbm93EhcKB2Jvb3RfaWQYCSABKAlS\
+      BmJvb3RJZBISCgRtYXJrGAogASgJUgRtYXJrEiEKDGRpcmVjdF9yZWFkcxgLIAEoCFILZGlyZWN0UmVhZHMSKQoQcmVjb3Jkc19y\
+      ZXF1ZXN0cxgMIAEoCFIPcmVjb3Jkc1JlcXVlc3RzIiYKEENoZWNrTWFya1JlcXVlc3QSEgoEbWFyaxgBIAEoCVIEbWFyayIyChFD\
+      aGVja01hcmtSZXNwb25zZRIdCgppc19kdXJhYmxlGAEgASgIUglpc0R1cmFibGUiegoTQ2hlY2tSZXF1ZXN0UmVxdWVzdBIcCglu\
+      YW1lc3BhY2UYASABKAxSCW5hbWVzcGFjZRIYCgdyZXF1ZXN0GAIgASgEUgdyZXF1ZXN0EisKCnNlbnRfYWZ0ZXIYAyABKAsyDC53\
+      b3JtZnMuVGltZVIJc2VudEFmdGVyIqABChRDaGVja1JlcXVlc3RSZXNwb25zZRI+CgdvdXRjb21lGAEgASgOMiQud29ybWZzLkNo\
+      ZWNrUmVxdWVzdFJlc3BvbnNlLk91dGNvbWVSB291dGNvbWUSEAoDaW5vGAIgASgEUgNpbm8iNgoHT3V0Y29tZRILCgdVTktOT1dO\
+      EAASDAoIRVhFQ1VURUQQARIQCgxOT1RfRVhFQ1VURUQQAiJfChBMaXN0RmlsZXNSZXF1ZXN0EhYKBnByZWZpeBgBIAEoCVIGcHJl\
+      Zml4EhYKBmN1cnNvchgCIAEoDFIGY3Vyc29yEhsKCXBhZ2Vfc2l6ZRgDIAEoDVIIcGFnZVNpemUi0wEKCEZpbGVJbmZvEhcKB2Zp\
+      bGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJUgRwYXRoEhIKBHNpemUYAyABKARSBHNpemUSIQoMc3RyaXBlX2NvdW50\
+      GAQgASgEUgtzdHJpcGVDb3VudBIfCgtjaHVua19jb3VudBgFIAEoBFIKY2h1bmtDb3VudBImCgdjcmVhdGVkGAYgASgLMgwud29y\
+      bWZzLlRpbWVSB2NyZWF0ZWQSGgoIY2hlY2tzdW0YByABKAdSCGNoZWNrc3VtIm4KEUxpc3RGaWxlc1Jlc3BvbnNlEiYKBWZpbGVz\
+      GAEgAygLMhAud29ybWZzLkZpbGVJbmZvUgVmaWxlcxIfCgtuZXh0X2N1cnNvchgCIAEoDFIKbmV4dEN1cnNvchIQCgNlbmQYAyAB\
+      KAhSA2VuZCLOAgoQU3RvcmVGaWxlUmVxdWVzdBISCgRwYXRoGAEgASgJUgRwYXRoEhIKBG1vZGUYAiABKA1SBG1vZGUSJgoGcG9s\
+      aWN5GAMgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5EhIKBGRhdGEYBCABKAxSBGRhdGESHAoJZXhjbHVzaXZlGAUgASgIUgll\
+      eGNsdXNpdmUSFwoHZmlsZV9pZBgGIAEoDFIGZmlsZUlkEiIKBW10aW1lGAcgASgLMgwud29ybWZzLlRpbWVSBW10aW1lEhcKBHNp\
+      emUYCCABKARIAFIEc2l6ZYgBARIZCgVjcmMzMhgJIAEoB0gBUgVjcmMzMogBARIkCgtzb3VyY2VfbW9kZRgKIAEoDUgCUgpzb3Vy\
+      Y2VNb2RliAEBQgcKBV9zaXplQggKBl9jcmMzMkIOCgxfc291cmNlX21vZGUiVgoRU3RvcmVGaWxlUmVzcG9uc2USFwoHZmlsZV9p\
+      ZBgBIAEoDFIGZmlsZUlkEhIKBHNpemUYAiABKARSBHNpemUSFAoFY3JjMzIYAyABKAdSBWNyYzMyIjQKE1JldHJpZXZlRmlsZVJl\
+      cXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIioKFFJldHJpZXZlRmlsZVJlc3BvbnNlEhIKBGRhdGEYASABKAxS\
+      BGRhdGEiMgoRRGVsZXRlRmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIl0KFFN0b3JhZ2VQb2xpY3lS\
+      ZXF1ZXN0Eh0KCnNjb3BlX3BhdGgYASABKAlSCXNjb3BlUGF0aBImCgZwb2xpY3kYAiABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xp\
+      Y3kiPwoVU3RvcmFnZVBvbGljeVJlc3BvbnNlEiYKBnBvbGljeRgBIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSIsChFOb2Rl\
+      SGVhbHRoUmVxdWVzdBIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQiuQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlz\
+      a0lkEhIKBHBhdGgYAiABKAlSBHBhdGgSHwoLdG90YWxfYnl0ZXMYAyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEo\
+      BFIJZnJlZUJ5dGVzEhQKBXN0YXRlGAUgASgJUgVzdGF0ZRIUCgVlcnJvchgGIAEoCVIFZXJyb3ISEgoEbmFtZRgHIAEoCVIEbmFt\
+      ZSL7AQoKTm9kZVN0YXR1cxIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSFwoHcGVlcl9pZBgCIAEoCVIGcGVlcklkEhQKBXN0YXRl\
+      GAMgASgJUgVzdGF0ZRIpCglsYXN0X3NlZW4YBCABKAsyDC53b3JtZnMuVGltZVIIbGFzdFNlZW4SFQoGcnR0X21zGAUgASgNUgVy\
+      dHRNcxIfCgthcHBsaWVkX3NlcRgGIAEoBFIKYXBwbGllZFNlcRIoCgVkaXNrcxgHIAMoCzISLndvcm1mcy5EaXNrU3RhdHVzUgVk\
+      aXNrcxIYCgd2ZXJzaW9uGAggASgJUgd2ZXJzaW9uIp4EChVDbHVzdGVyU3RhdHVzUmVzcG9uc2USEgoEdGVybRgBIAEoBFIEdGVy\
+      bRIWCgZtYXN0ZXIYAiABKAlSBm1hc3RlchIoCgVub2RlcxgDIAMoCzISLndvcm1mcy5Ob2RlU3RhdHVzUgVub2RlcxIpChBkZWdy\
+      YWRlZF9zdHJpcGVzGAQgASgEUg9kZWdyYWRlZFN0cmlwZXMSIQoMbG9zdF9zdHJpcGVzGAUgASgEUgtsb3N0U3RyaXBlcxIlCg5y\
+      ZXBhaXJfYmFja2xvZxgGIAEoBFINcmVwYWlyQmFja2xvZxJICgpyZWR1bmRhbmN5GAcgAygLMigud29ybWZzLkNsdXN0ZXJTdGF0\
+      dXNSZXNwb25zZS5SZWR1bmRhbmN5UgpyZWR1bmRhbmN5EiUKDm5hcnJvd19zdHJpcGVzGAggASgEUg1uYXJyb3dTdHJpcGVzEhoK\
+      CGFjdGl2aXR5GAkgASgJUghhY3Rpdml0eRIpChBleGFtaW5lZF9zdHJpcGVzGAogASgEUg9leGFtaW5lZFN0cmlwZXMSIwoNdG90\
+      YWxfc3RyaXBlcxgLIAEoBFIMdG90YWxTdHJpcGVzGl0KClJlZHVuZGFuY3kSHwoLc3BhcmVfZGlza3MYASABKA1SCnNwYXJlRGlz\
+      a3MSGAoHc3RyaXBlcxgCIAEoBFIHc3RyaXBlcxIUCgVieXRlcxgDIAEoBFIFYnl0ZXMiiAEKEUxpc3ROb2Rlc1Jlc3BvbnNlEjQK\
+      BW5vZGVzGAEgAygLMh4ud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlLk5vZGVSBW5vZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgBIAEo\
+      CVIGbm9kZUlkEhwKCWFkZHJlc3NlcxgCIAMoCVIJYWRkcmVzc2VzIqIBChNIZWFsdGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1cxgB\
+      IAEoDjIiLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlLlN0YXR1c1IGc3RhdHVzEhoKCHByb2JsZW1zGAIgAygJUghwcm9ibGVt\
+      cyIzCgZTdGF0dXMSCwoHVU5LTk9XThAAEgsKB1NFUlZJTkcQARIPCgtOT1RfU0VSVklORxACIt4BCglNZXRhRXZlbnQSEAoDc2Vx\
+      GAEgASgEUgNzZXESKgoEa2luZBgCIAEoDjIWLndvcm1mcy5NZXRhRXZlbnQuS2luZFIEa2luZBIQCgNpbm8YAyABKARSA2lubxIW\
+      CgZwYXJlbnQYBCABKARSBnBhcmVudBIeCgpnZW5lcmF0aW9uGAUgASgEUgpnZW5lcmF0aW9uEhIKBG5hbWUYBiABKAxSBG5hbWUi\
+      NQoES2luZBIPCgtVTlNQRUNJRklFRBAAEgkKBUlOT0RFEAESCAoETkFNRRACEgcKA0FMTBADMtIWCg1Xb3JtRlNTZXJ2aWNlEjUK\
+      Bkxvb2t1cBIVLndvcm1mcy5Mb29rdXBSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI3CgdHZXRBdHRyEhYud29ybWZzLkdl\
+      dEF0dHJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI3CgdTZXRBdHRyEhYud29ybWZzLlNldEF0dHJSZXF1ZXN0GhQud29y\
+      bWZzLkF0dHJSZXNwb25zZRI5CghUcnVuY2F0ZRIXLndvcm1mcy5UcnVuY2F0ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNl\
+      EjMKBU1rZGlyEhQud29ybWZzLk1rZGlyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USLQoFUm1kaXISFS53b3JtZnMuVW5s\
+      aW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIuCgZVbmxpbmsSFS53b3JtZnMuVW5saW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIu\
+      CgZSZW5hbWUSFS53b3JtZnMuUmVuYW1lUmVxdWVzdBoNLndvcm1mcy5FbXB0eRI3CgdTeW1saW5rEhYud29ybWZzLlN5bWxpbmtS\
+      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CghSZWFkTGluaxIXLndvcm1mcy5SZWFkTGlua1JlcXVlc3QaGC53b3JtZnMu\
+      UmVhZExpbmtSZXNwb25zZRIxCgRMaW5rEhMud29ybWZzLkxpbmtSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa25v\
+      ZBIULndvcm1mcy5Na25vZFJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjwKB1JlYWREaXISFi53b3JtZnMuUmVhZERpclJl\
+      cXVlc3QaFy53b3JtZnMuUmVhZERpclJlc3BvbnNlMAESOgoIR2V0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghgud29ybWZz\
+      LkdldFhhdHRyUmVzcG9uc2USLwoIU2V0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjwKCUxpc3RY\
+      YXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGS53b3JtZnMuTGlzdFhhdHRyUmVzcG9uc2USMgoLUmVtb3ZlWGF0dHISFC53b3Jt\
+      ZnMuWGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei8KBlN0YXRGcxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5TdGF0RnNSZXNw\
+      b25zZRI3CgZDcmVhdGUSFS53b3JtZnMuQ3JlYXRlUmVxdWVzdBoWLndvcm1mcy5DcmVhdGVSZXNwb25zZRIxCgRPcGVuEhMud29y\
+      bWZzLk9wZW5SZXF1ZXN0GhQud29ybWZzLk9wZW5SZXNwb25zZRIzCgRSZWFkEhMud29ybWZzLlJlYWRSZXF1ZXN0GhQud29ybWZz\
+      LlJlYWRSZXNwb25zZTABEjUKBkxvY2F0ZRITLndvcm1mcy5SZWFkUmVxdWVzdBoWLndvcm1mcy5Mb2NhdGVSZXNwb25zZRI2CgVX\
+      cml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3QaFS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5G\
+      YWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVTaGFyZRIULndvcm1mcy5TaGFyZVJlcXVlc3QaFS53b3Jt\
+      ZnMuU2hhcmVSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVG\
+      c3luYxIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRs\
+      ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1m\
+      cy5TdHJpcGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVz\
+      cG9uc2UoARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdM\
+      b2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2Nr\
+      UmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9j\
+      a1Jlc3BvbnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJl\
+      c3BvbnNlEiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJACglDaGVja01hcmsSGC53b3JtZnMu\
+      Q2hlY2tNYXJrUmVxdWVzdBoZLndvcm1mcy5DaGVja01hcmtSZXNwb25zZRJJCgxDaGVja1JlcXVlc3QSGy53b3JtZnMuQ2hlY2tS\
+      ZXF1ZXN0UmVxdWVzdBocLndvcm1mcy5DaGVja1JlcXVlc3RSZXNwb25zZRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVz\
+      UmVxdWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEkIKCVN0b3JlRmlsZRIYLndvcm1mcy5TdG9yZUZpbGVSZXF1ZXN0\
+      Ghkud29ybWZzLlN0b3JlRmlsZVJlc3BvbnNlKAESSwoMUmV0cmlldmVGaWxlEhsud29ybWZzLlJldHJpZXZlRmlsZVJlcXVlc3Qa\
+      HC53b3JtZnMuUmV0cmlldmVGaWxlUmVzcG9uc2UwARI2CgpEZWxldGVGaWxlEhkud29ybWZzLkRlbGV0ZUZpbGVSZXF1ZXN0Gg0u\
+      d29ybWZzLkVtcHR5Ek8KEFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3Rv\
+      cmFnZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3Jt\
+      ZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMuQ2x1c3Rl\
+      clN0YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMuQ2x1c3Rl\
+      clN0YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZRI5CgtI\
+      ZWFsdGhDaGVjaxINLndvcm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRzEg0ud29y\
+      bWZzLkVtcHR5GhEud29ybWZzLk1ldGFFdmVudDABYgZwcm90bzM=
       """
 
   /// The service's methods.
@@ -2760,6 +2847,10 @@ public enum Wormfs_WormFSService {
     /// The method `Read`.
     public static let read = GRPC.GRPCMethod<Wormfs_ReadRequest, Wormfs_ReadResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "Read"), .serverStreaming)
+
+    /// Returns the places from which the client can read a range of up to 32 MiB by itself: see ContentRequest.
+    public static let locate = GRPC.GRPCMethod<Wormfs_ReadRequest, Wormfs_LocateResponse>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "Locate"), .unary)
 
     /// The first request has the handle and the offset, and may have data. Data of all requests is written in order.
     public static let write = GRPC.GRPCMethod<Wormfs_WriteRequest, Wormfs_WriteResponse>(
@@ -2942,6 +3033,9 @@ public enum Wormfs_WormFSService {
         },
         .serverStreaming(Methods.read) { request, responses, call throws(GRPC.GRPCStatus) in
           try await provider.read(request, responses, call)
+        },
+        .unary(Methods.locate) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.locate(request, call)
         },
         .clientStreaming(Methods.write) { requests, call throws(GRPC.GRPCStatus) in
           try await provider.write(requests, call)
@@ -3138,6 +3232,11 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
     _ responses: GRPC.GRPCResponseWriter<Wormfs_ReadResponse>,
     _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus)
+
+  /// Returns the places from which the client can read a range of up to 32 MiB by itself: see ContentRequest.
+  func locate(
+    _ request: Wormfs_ReadRequest, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_LocateResponse
 
   /// The first request has the handle and the offset, and may have data. Data of all requests is written in order.
   func write(
@@ -3439,6 +3538,13 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     _ request: Wormfs_ReadRequest, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCResponseStream<Wormfs_ReadResponse> {
     try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.read, request, options)
+  }
+
+  /// Returns the places from which the client can read a range of up to 32 MiB by itself: see ContentRequest.
+  public func locate(
+    _ request: Wormfs_ReadRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_LocateResponse {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.locate, request, options)
   }
 
   /// The first request has the handle and the offset, and may have data. Data of all requests is written in order.

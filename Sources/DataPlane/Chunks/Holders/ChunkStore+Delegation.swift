@@ -1,0 +1,86 @@
+public import Core
+import Protobuf
+public import Runtime
+
+extension ChunkStore {
+  /// Places a whole stripe, and has the node that has its content write the chunks. They are durable when the call returns.
+  ///
+  /// It makes one attempt, with all parity. After an error the version must never be used again, since its chunks may still arrive.
+  ///
+  /// - Parameter writer: returns the result of `StripeLocation.write` on that node.
+  public func write(_ new: NewStripe, by writer: (StripeLocation) async throws -> UInt32) async throws
+    -> StoredStripe
+  {
+    var stripe = try place(new)
+    let targets = state.withLock { state in
+      stripe.disks.map { $0.flatMap { state.disks[$0] as? RemoteChunkDisk } }
+    }
+    var location = StripeLocation(stripe)
+    location.headerFields = completed(new.description, for: stripe).encoded()
+    for (index, disk) in targets.enumerated() {
+      guard let disk, let holder = disk.holder else { throw ChunkError.holder("no node has the disk") }
+      var chunk = StripeLocation.Chunk()
+      chunk.request = ChunkRequest(.write, on: disk.marker, [stripe.fileName(ofChunk: index)])
+      (chunk.holder, chunk.request.fileID) = (holder.id, location.fileID)
+      (chunk.request.epoch, chunk.request.session) = (holder.token.epoch, holder.token.session)
+      location.chunks.append(chunk)
+    }
+    do {
+      stripe.checksum = try await writer(location)
+      try requireNodes(FailureDomains(disks) { stripe.disks.contains($0.number) }.nodes)
+      return stripe
+    } catch {
+      for disk in targets { disk?.holder?.giveUpChanges() }
+      await remove([stripe])
+      throw error
+    }
+  }
+
+  private func place(_ new: NewStripe) throws -> StoredStripe {
+    let (bytes, parity) = (new.coding.stripeBytes, new.coding.parityChunks)
+    guard
+      let width = placement.dataChunks(
+        upTo: new.coding.dataChunks, parityChunks: parity, contentBytes: bytes, on: disks)
+    else { throw ChunkError.invalid("the disks take no stripe with all its parity") }
+    var stripe = StoredStripe(
+      fileID: new.fileID, folder: new.folder, index: new.index, version: new.version, offset: new.offset,
+      contentBytes: bytes, shardBytes: (bytes + width - 1) / width, dataChunks: width, parityChunks: parity,
+      checksum: 0, disks: [], policyDataChunks: width < new.coding.dataChunks ? new.coding.dataChunks : 0)
+    let fileBytes = PlacementPolicy.fileBytes(ofChunkWith: bytes, width)
+    stripe.disks = try place(stripe.chunks, of: stripe, fileBytes, [], 0, spareChunks: parity)
+    return stripe
+  }
+}
+
+extension StripeLocation {
+  /// The time after which a node gives up a write that the leader has left to it.
+  public static let writeTimeout = Duration.seconds(8)
+
+  /// Encodes the content, and returns its checksum when all chunks are durable.
+  public func write(_ content: ByteBuffer, on pool: BlockingPool, through transports: Transports) async throws
+    -> UInt32
+  {
+    let stripe = try stripe(for: .write)
+    guard chunks.count == stripe.chunks, content.count == stripe.contentBytes else {
+      throw ChunkError.invalid("the content does not fit its location")
+    }
+    let description = try headerFields.withReadableBytes { try FileDescription(parsing: $0) }
+    let codec = StripeCodec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks)
+    let encoded = try await pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
+      try codec.encode([content], shardBytes: stripe.shardBytes)
+    }
+    let headers = try ChunkStore.headers(
+      encoded, Array(chunks.indices), of: stripe, description, SystemRandom())
+    let holders = try chunks.map { try transports($0.holder) }
+    try await withThrowingDiscardingTaskGroup { group in
+      for (index, holder) in holders.enumerated() {
+        group.addTask {
+          _ = try await holder.execute(
+            chunks[index].request, content: [headers[index], encoded.shards[index]], within: Self.writeTimeout
+          )
+        }
+      }
+    }
+    return encoded.checksum
+  }
+}

@@ -1,0 +1,104 @@
+package import Chunks
+package import Core
+import Disk
+package import FileInterface
+package import Namespace
+import Observability
+import Runtime
+import Synchronization
+
+/// The content of a `Deposit`, as the leader reaches it.
+package protocol DepositedContent: Sendable {
+  var count: Int { get }
+
+  /// Has its node write the stripe that begins at `start`, and returns the checksum.
+  func store(from start: Int, at location: StripeLocation) async throws -> UInt32
+  func fetch(_ range: Range<Int>) async throws(FileOperationError) -> ByteBuffer
+}
+
+extension LocalFileOperations {
+  private static let fetchedBytesMaximum = 1 << 20
+
+  /// Has the node of the content store the whole stripes that extend the file. All else is fetched, and written as usual.
+  package func write(deposited content: some DepositedContent, to handle: FileHandle, at offset: UInt64)
+    async throws(FileOperationError)
+  {
+    let found = try writable(handle)
+    if found.mode.contains(.append) { throw FileOperationError(.invalid, "a deposit needs an offset") }
+    let (end, overflow) = offset.addingReportingOverflow(UInt64(content.count))
+    if overflow || end > service.configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
+    func copy(_ range: Range<Int>) async throws(FileOperationError) {
+      for start in stride(from: range.lowerBound, to: range.upperBound, by: Self.fetchedBytesMaximum) {
+        let bytes = try await content.fetch(start..<min(start + Self.fetchedBytesMaximum, range.upperBound))
+        try await write(bytes, to: handle, at: offset + UInt64(start))
+      }
+    }
+    let stripeBytes = UInt64(found.file.coding.stripeBytes)
+    let head = min(content.count, Int((stripeBytes - offset % stripeBytes) % stripeBytes))
+    try await copy(0..<head)
+    try await service.dropPrivileges(of: found.file, byRoot: found.isRoot)
+    let stored = try await service.appendStripes(
+      of: content, from: head, to: found.file, at: offset + UInt64(head))
+    if stored > 0 { publish(.inode(found.file.inode)) }
+    try await copy(head + stored..<content.count)
+  }
+}
+
+extension FileService {
+  /// Returns the number of bytes that the file has got: those before the first stripe that has failed.
+  fileprivate func appendStripes(
+    of content: some DepositedContent, from start: Int, to file: OpenFile, at offset: UInt64
+  )
+    async throws(FileOperationError) -> Int
+  {
+    // The search for orphans takes the mutex too, and so spares the chunks that the buffer does not know yet.
+    await file.mutex.lock()
+    defer { file.mutex.unlock() }
+    if file.isClosed { throw FileOperationError(.stale) }
+    try requireSpaceInLog()
+    try await refreshPolicy(of: file)
+    if file.withBuffer({ $0.uncommittedStripes }) >= Self.stripesPerEvent { try await commitLocked(file) }
+    let stripeBytes = Int(file.withBuffer { $0.beginChange() })
+    guard stripeBytes > MemoryBudget.smallMessageBytes, offset.isMultiple(of: UInt64(stripeBytes)),
+      offset >= file.attributes.size
+    else { return 0 }
+    let planned = try await newStripes((content.count - start) / stripeBytes, of: file, at: offset)
+    // A cancellation would keep the chunks of a failed attempt from being removed.
+    let stripes = try await (EventLoop.current ?? group.next()).runUncancelled {
+      [self] () throws(FileOperationError) in
+      try await map(planned) { [self] new -> StoredStripe? in
+        do {
+          return try await chunks.write(new) {
+            try await content.store(from: start + Int(new.offset - offset), at: $0)
+          }
+        } catch {
+          logger.debug("storing a deposit failed", ["cause": .error(error)])
+          return nil
+        }
+      }
+    }
+    let (kept, now) = (stripes.prefix { $0 != nil }.compactMap(\.self), clock.now())
+    file.withBuffer { for stripe in kept { $0.append(FileStripe(stripe), time: now) } }
+    garbage.add(stripes.dropFirst(kept.count).compactMap(\.self))
+    counters.writtenBytes.add(kept.count * stripeBytes, ordering: .relaxed)
+    return kept.count * stripeBytes
+  }
+
+  private func newStripes(_ count: Int, of file: OpenFile, at offset: UInt64) async throws(FileOperationError)
+    -> [NewStripe]
+  {
+    let (sharesStripes, attributes, coding) = (try await isCopy(file), file.attributes, file.coding)
+    let bytes = UInt64(coding.stripeBytes)
+    return (0..<UInt64(count)).map { number in
+      let start = offset + number * bytes
+      let description = FileDescription(
+        fileBytes: start + bytes, owner: attributes.ownerInChunks, modified: clock.now(), stripeBytes: bytes,
+        storedBytes: start == 0 ? nil : attributes.storedBytes + (number + 1) * bytes,
+        sharesStripes: sharesStripes)
+      return NewStripe(
+        fileID: file.fileID, folder: file.folder, index: start / bytes, version: newVersion(after: 0),
+        offset: start,
+        coding: coding, description: description)
+    }
+  }
+}
