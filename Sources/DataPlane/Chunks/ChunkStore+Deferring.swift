@@ -59,11 +59,18 @@ extension ChunkStore {
   /// Chooses the disks of a small stripe, and keeps its content. Returns nil if the stripe has to be written at once, because the disks
   /// might refuse the chunks later.
   public func deferWriting(_ content: ByteBuffer, of new: NewStripe) async -> UnsyncedStripe? {
-    guard configuration.packsChunks, 1...Self.deferredBytesMaximum ~= content.count else { return nil }
+    guard configuration.packsChunks, FolderHash.isPrefix(new.folder), 1...Self.deferredBytesMaximum ~= content.count else { return nil }
     if deferred.state.withLock({ $0.bytes >= DeferredStripes.bytesMaximum && $0.failures == 0 }) {
       await storeDeferred()
     }
-    guard let stripe = plan(content, of: new) else { return nil }
+    let (waiting, failures) = deferred.state.withLock { ($0.bytes, $0.failures) }
+    // A check of a disk finds the space free that deferred stripes will take.
+    let tight = Set(disks.filter { $0.isFull(for: 2 * waiting + (2 << 20)) }.map(\.number))
+    // A write reports why there is no placement.
+    guard failures == 0, var stripe = try? place(new, contentBytes: content.count, avoiding: tight),
+      PackedName(stripe.fileName(ofChunk: 0)) != nil
+    else { return nil }
+    stripe.checksum = CRC32.checksum(of: content.readable)
     var (description, message) = (new.description, JournaledStripe())
     description.stripeBytes = UInt64(new.coding.stripeBytes)
     (message.fileID, message.stripe, message.version) = (new.fileID.text(), new.index, new.version)
@@ -77,28 +84,7 @@ extension ChunkStore {
     return UnsyncedStripe(stripe: stripe, epoch: 0, round: nil, journaled: record)
   }
 
-  private func plan(_ content: ByteBuffer, of new: NewStripe) -> StoredStripe? {
-    let (disks, coding, (waiting, failures)) = (
-      disks, new.coding, deferred.state.withLock { ($0.bytes, $0.failures) }
-    )
-    guard failures == 0,
-      let width = placement.dataChunks(
-        upTo: coding.dataChunks, parityChunks: coding.parityChunks, contentBytes: content.count, on: disks)
-    else { return nil }
-    var stripe = StoredStripe(
-      new, contentBytes: content.count, dataChunks: width, checksum: CRC32.checksum(of: content.readable))
-    // A check of a disk finds the space free that deferred stripes will take.
-    let tight = Set(disks.filter { $0.isFull(for: 2 * waiting + (2 << 20)) }.map(\.number))
-    // A write reports why there is no placement.
-    guard PackedName(stripe.fileName(ofChunk: 0)) != nil,
-      let chosen = try? place(
-        stripe.chunks, of: stripe, stripe.shardBytes + ChunkFormat.version2.headerBytesMinimum, tight, 0,
-        spareChunks: stripe.parityChunks),
-      FailureDomains(disks, where: { chosen.contains($0.number) }).nodes >= placement.nodesMinimum
-    else { return nil }
-    stripe.disks = chosen
-    return stripe
-  }
+  
 
   /// Takes a stripe from the journal of an earlier run or leader, which may not have stored the stripe.
   public func resume(_ journaled: JournaledStripe, as stripe: StoredStripe) {
@@ -187,7 +173,7 @@ extension ChunkStore {
       } catch {
         throw .invalid("\(error)")
       }
-      let headers = try headers(encoded, Array(stripe.disks.indices), of: stripe, entry.description)
+      let headers = try Self.headers(encoded, Array(stripe.disks.indices), of: stripe, completed(entry.description, for: stripe), random)
       for case (let chunk, let disk?) in stripe.disks.enumerated() where entry.failedDisks?.contains(disk) != false {
         var bytes = ByteBuffer(capacity: headers[chunk].count + stripe.shardBytes)
         bytes.append(headers[chunk])

@@ -208,8 +208,22 @@ extension ChunkStore {
     return epoch
   }
 
+  /// Chooses the width and the disks of a stripe with all its parity, without writing. The checksum is left to the caller.
+  func place(_ new: NewStripe, contentBytes: Int, avoiding: Set<DiskNumber> = []) throws -> StoredStripe {
+    let parity = new.coding.parityChunks
+    guard
+      let width = placement.dataChunks(
+        upTo: new.coding.dataChunks, parityChunks: parity, contentBytes: contentBytes, on: disks)
+    else { throw ChunkError.invalid("the disks take no stripe with all its parity") }
+    var stripe = StoredStripe(new, contentBytes: contentBytes, dataChunks: width, checksum: 0)
+    let fileBytes = PlacementPolicy.fileBytes(ofChunkWith: contentBytes, width)
+    stripe.disks = try place(stripe.chunks, of: stripe, fileBytes, avoiding, 0, spareChunks: parity)
+    try requireNodes(FailureDomains(disks) { stripe.disks.contains($0.number) }.nodes)
+    return stripe
+  }
+
   /// Chooses disks for chunks: fewer than wanted if the stripe still gets `spareChunks`.
-  func place(
+  private func place(
     _ count: Int, of stripe: StoredStripe, _ fileBytes: Int, _ occupied: Set<DiskNumber>, _ attempt: Int,
     spareChunks: Int
   ) throws(PlacementError) -> [DiskNumber] {

@@ -525,7 +525,7 @@ def test_flipped_bits_are_found_repaired_and_bridged(folder, mount):
     with start(folder, 3) as node:
         for name in ("first", "second", "third"):
             (mount / name).mkdir()
-        node.store_chunks()
+            node.store_chunks()
         before = tree(mount)
         flip_bits()
         assert node.command("files", "verify", code=ISSUES_FOUND).stdout.count("CorruptedLogCopy") == 2

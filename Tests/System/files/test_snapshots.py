@@ -269,14 +269,13 @@ def test_neither_a_snapshot_nor_a_restoration_puts_old_content_under_newer_permi
 
 
 def test_no_snapshot_is_taken_while_an_overwrite_cannot_be_stored(folder):
-    with start(folder, 3, {"files.checkpoint_interval": "1h"}) as node:
+    with start(folder, 3, {"files.checkpoint_interval": "1h", "files.stripe": 1 << 20}) as node:
         path = write(folder / "mnt/file", "secret")
         with contextlib.suppress(OSError), open(path, "r+b", 0) as file:
-            file.write(b"public")
+            # Less content would be safe in the journal.
+            file.write(b"public" * 20_000)
             for name in ("d0", "d1"):
                 delete_disk(folder / name)
-            # Until the node has noticed the loss, the journal would take the content.
-            node.files("disk", "list", code=None)
             refused = node.command("files", "snapshot", "create", code=None)
         assert refused.returncode != 0 and not snapshots(node)
 

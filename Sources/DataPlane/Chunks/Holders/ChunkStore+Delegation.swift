@@ -11,7 +11,7 @@ extension ChunkStore {
   public func write(_ new: NewStripe, by writer: (StripeLocation) async throws -> UInt32) async throws
     -> StoredStripe
   {
-    var stripe = try place(new)
+    var stripe = try place(new, contentBytes: new.coding.stripeBytes)
     let targets = state.withLock { state in
       stripe.disks.map { $0.flatMap { state.disks[$0] as? RemoteChunkDisk } }
     }
@@ -36,20 +36,7 @@ extension ChunkStore {
     }
   }
 
-  private func place(_ new: NewStripe) throws -> StoredStripe {
-    let (bytes, parity) = (new.coding.stripeBytes, new.coding.parityChunks)
-    guard
-      let width = placement.dataChunks(
-        upTo: new.coding.dataChunks, parityChunks: parity, contentBytes: bytes, on: disks)
-    else { throw ChunkError.invalid("the disks take no stripe with all its parity") }
-    var stripe = StoredStripe(
-      fileID: new.fileID, folder: new.folder, index: new.index, version: new.version, offset: new.offset,
-      contentBytes: bytes, shardBytes: (bytes + width - 1) / width, dataChunks: width, parityChunks: parity,
-      checksum: 0, disks: [], policyDataChunks: width < new.coding.dataChunks ? new.coding.dataChunks : 0)
-    let fileBytes = PlacementPolicy.fileBytes(ofChunkWith: bytes, width)
-    stripe.disks = try place(stripe.chunks, of: stripe, fileBytes, [], 0, spareChunks: parity)
-    return stripe
-  }
+  
 }
 
 extension StripeLocation {

@@ -33,7 +33,12 @@ package struct ClusterBlobStore: BlobStore {
     try await requests.start(scope) { [unmoved] request, _ in
       try await FileOutcome(in: files) { client in
         let directory = try await BlobDirectory(in: client)
-        guard case .setUnmoved = request else { return try await directory.execute(request) }
+        guard case .setUnmoved = request else {
+          let response = try await directory.execute(request)
+          // A restore to a moment must find the blob that an event of the sync server names.
+          if case .finish = request { try await client.flushJournal() }
+          return response
+        }
         await recording.lock()
         defer { recording.unlock() }
         let response = try await directory.execute(request)

@@ -29,6 +29,7 @@ extension LocalFileOperations {
       let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
       let length = Int(min(end - position, stripeBytes - UInt64(start)))
       if let stripe = try await service.stripe(index, with: start..<start + length, of: file),
+        !service.chunks.isDeferred(file.location(of: stripe)),
         let location = StripeLocation(file.location(of: stripe), on: routes)
       {
         parts.append(.stripe(location, start..<start + length))

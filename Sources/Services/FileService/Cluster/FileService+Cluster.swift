@@ -107,6 +107,10 @@ extension FileService {
   }
 }
 
+extension LocalFileOperations {
+  package func flushJournal() async throws(FileOperationError) { try await service.flushJournal() }
+}
+
 extension FileAdministrator {
   /// Applies changed policies and nodes at once, and not within the next second.
   public func followCluster() async throws(FileOperationError) {
