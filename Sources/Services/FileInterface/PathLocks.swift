@@ -16,8 +16,6 @@ public protocol WebDAVOperations: FileOperations {
   /// Removes a file or an empty directory, or throws `Replacement.renamed` if that could harm the source.
   func remove(_ name: ByteBuffer, in directory: InodeNumber, for replacement: Replacement, as caller: Caller)
     async throws(FileOperationError)
-  /// True if `store` takes a file of this size.
-  func storesAtOnce(bytes: Int) -> Bool
   /// Creates or replaces a file durably with one command, and with the storage policy of `model`.
   func store(_ bytes: ByteBuffer, as file: WholeFile, like model: InodeNumber)
     async throws(FileOperationError) -> FileAttributes

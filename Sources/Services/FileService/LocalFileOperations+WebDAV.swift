@@ -65,17 +65,13 @@ extension LocalFileOperations: WebDAVOperations {
     publish(.name(name, in: directory), .inode(directory))
   }
 
-  public func storesAtOnce(bytes: Int) -> Bool {
-    service.chunks.isInCluster && bytes <= MemoryBudget.smallMessageBytes
-  }
-
   public func store(_ bytes: ByteBuffer, as file: WholeFile, like model: InodeNumber)
     async throws(FileOperationError) -> FileAttributes
   {
-    precondition(storesAtOnce(bytes: bytes.count))
     let (reply, names) = (try await service.store(bytes, as: file, like: model, by: id), file.rename)
     publish(reply)
     publish(.name(names.newName, in: names.newDirectory), .inode(names.directory), .inode(names.newDirectory))
+    if !service.chunks.isInCluster { try await service.checkpointer.sync() }
     return try reply.changedAttributes()
   }
 

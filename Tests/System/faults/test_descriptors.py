@@ -93,7 +93,9 @@ class LimitedNode(FilesNode):
 
     def put_file(self, connection):
         login = base64.b64encode(f"local:{self.key('local')}".encode()).decode()
-        return status(connection, "PUT", f"/{uuid.uuid4()}", b"content", {"Authorization": f"Basic {login}"})
+        # An upload of unknown length needs new files for its chunks.
+        fields = {"Authorization": f"Basic {login}", "Transfer-Encoding": "chunked"}
+        return status(connection, "PUT", f"/{uuid.uuid4()}", b"7\r\ncontent\r\n0\r\n\r\n", fields)
 
     def collect_subject(self, connection):
         headers = {"User-Agent": "test/1", "Authorization": "Bearer example-token", "Content-Type": "application/json"}

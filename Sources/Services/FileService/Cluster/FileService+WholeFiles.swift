@@ -5,8 +5,7 @@ import Namespace
 import Observability
 import Runtime
 
-/// In a cluster each command waits for a commit. So the chunks of a small upload are written before the file exists, and one command
-/// records all of it.
+/// The chunks of a small upload are written before the file exists, and one command records all of it.
 extension FileService {
   /// These errors prove that the command has no events.
   private static let refusals: [ErrorNumber] = [.exists, .notFound, .stale, .isDirectory, .busy]

@@ -20,7 +20,7 @@ extension FileRequest {
     let length = deposited.map { HTTPBodyLength.exactly($0) } ?? exchange.bodyLength
     try checkBody(length, maximum: maximum)
     let entry = try await writableEntry()
-    if case .exactly(let count) = exchange.bodyLength, files.storesAtOnce(bytes: Int(count)) {
+    if case .exactly(let count) = exchange.bodyLength, count <= MemoryBudget.smallMessageBytes {
       var content = ByteBuffer()
       try await receive(at: 0, end: UInt64(count)) {
         try await exchange.nextChunk()
