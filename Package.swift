@@ -44,7 +44,8 @@ let testable: Set = [
   "Database",
   "DeclaredProjections", "FileService", "FilesHTTP", "FilesOnCluster", "GRPC", "HTTPClient", "Images", "JSON",
   "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P", "Lifecycle", "Log", "log-crash-probe", "Membership",
-  "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Operations", "Projections", "Protobuf",
+  "Mount", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Operations", "Projections",
+  "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "SyncOnCluster", "TLS", "Topology",
   "VolumeGateway", "VolumeServerNode", "WebConsole", "WebSocket", "websocket-probe",
 ]

@@ -98,7 +98,7 @@ struct MountsFeature: NodeFeature {
     if let processes { return try await processes.start(scope) }
     let service = try await scope.need(FilesFeature.self).service
     for directory in directories {
-      let client = service.connect(as: UUID.random(), defersCreations: true)
+      let client = service.connect(as: UUID.random())
       let (user, root) = (Caller.process, try await client.attributes(of: .root))
       // Nobody else may use the mount of a user other than root.
       if (try? Permissions.check(.changeNames, of: root, for: user)) == nil {

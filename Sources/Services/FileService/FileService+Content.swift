@@ -339,7 +339,7 @@ extension FileService {
   /// Makes all that was written the content of the file. After an error it is kept for the next commit.
   func commit(_ file: OpenFile) async throws(FileOperationError) {
     // The file stays modified until a running commit has ended, so that this waits for it.
-    if !file.isModified { return try await recordCreation(of: file) }
+    if !file.isModified { return }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     try await commitLocked(file)
@@ -347,7 +347,7 @@ extension FileService {
 
   /// Like `commit`, for a caller that holds the mutex of the file.
   func commitLocked(_ file: OpenFile) async throws(FileOperationError) {
-    if !file.isModified { return try await recordCreation(of: file) }
+    if !file.isModified { return }
     if file.state.withLock({ $0.isReplacementRefused && $0.buffer.awaitsContent }),
       lacksDisks(for: file.coding, countsSuspect: false)
     {

@@ -54,7 +54,7 @@ extension FileService {
   /// - Parameter mayPostpone: true to leave files whose content is being replaced to the next checkpoint.
   public func checkpoint(mayPostpone: Bool = false) async {
     await writeBackAll { mayPostpone && $0.postponeCommit() }
-    await recordCreationIfPossible()
+    await recordLeases()
     publishFailures()
     await storeAccessTimes()
     await JournaledContent(self).store()

@@ -76,8 +76,8 @@ public final class FileService: Sendable {
     var readAhead = ReadAhead()
     /// Those that the tables do not have yet.
     var accessTimes: [InodeNumber: Timestamp] = [:]
-    var creation: DeferredCreation?
-    var activity = CommandActivity()
+    /// True from the failure of a command, which may take effect all the same, until the clients are told to drop their caches.
+    var hasUnpublishedFailure = false
   }
 
   private static let closedMaximum = 1024
@@ -116,7 +116,7 @@ public final class FileService: Sendable {
   let writeBack = AsyncMutex()
   let reclaiming = AsyncMutex()
   let storingAccessTimes = AsyncMutex()
-  let recordingCreation = AsyncMutex()
+  let leases = DirectoryLeases()
   /// Held from the choice of a new file's folder until the file is open.
   let choosingFolder = AsyncMutex()
   /// Held while a `RecordedRequest` runs.
@@ -179,18 +179,15 @@ public final class FileService: Sendable {
   func beginServing() async throws(FileOperationError) {
     let end = checkpointer.end
     state.withLock { ($0.started, $0.startOffset) = (time.wall, end) }
-    gracePeriod.begin(
-      awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })
+    let holders = try await read { queries throws(DatabaseError) in try await queries.lockHolders() }
+    gracePeriod.begin(awaiting: holders.filter { $0.version != LeaseTable.Holder.version })
+    leases.begin(with: holders.filter { $0.version == LeaseTable.Holder.version }, at: time.monotonic)
   }
 
   /// Returns a client with handles and locks of its own.
   ///
-  /// - Parameters:
-  ///   - id: identifies the client in locks and in `watch`.
-  ///   - defersCreations: lets a crash lose a new file that is still open. That suits only clients that end with this process.
-  public func connect(as id: UUID, defersCreations: Bool = false) -> LocalFileOperations {
-    LocalFileOperations(id, of: self, defersCreations: defersCreations)
-  }
+  /// - Parameter id: identifies the client in locks and in `watch`.
+  public func connect(as id: UUID) -> LocalFileOperations { LocalFileOperations(id, of: self) }
 
   // MARK: The namespace
 
@@ -205,35 +202,34 @@ public final class FileService: Sendable {
   {
     if command.addsToFiles { try requireSpaceInLog() }
     if chunks.isInCluster { try checkReservedName(in: command) }
-    do { try await commands.acquire() } catch {
-      throw FileOperationError(.interrupted)
-    }
-    defer { commands.release() }
-    if let client { try await checkPathLocks(for: command, by: client) }
-    state.withLock { $0.activity.begin() }
-    defer { state.withLock { $0.activity.end() } }
     let content: ContentChange? = if case .write(let change) = command { change } else { nil }
-    if let reply = try await recordCreation(with: content) { return reply }
-    return try await send(command, id: client == nil ? content?.request.key : RecordedRequest.takeKey())
+    var recalled: [LeaseTable.Lease] = []
+    while true {
+      // Without a permit, since the holders need some to store their files.
+      try await awaitReturn(of: recalled)
+      do { try await commands.acquire() } catch { throw FileOperationError(.interrupted) }
+      defer { commands.release() }
+      if let client { try await checkPathLocks(for: command, by: client) }
+      recalled = try await recallLeases(for: command, by: client)
+      if !recalled.isEmpty { continue }
+      return try await send(command, id: client == nil ? content?.request.key : RecordedRequest.takeKey())
+    }
   }
 
-  /// Only for `submit` and `recordCreation`, which keep the order of commands.
-  func send(_ command: NamespaceCommand, id: ByteBuffer?) async throws(FileOperationError)
+  private func send(_ command: NamespaceCommand, id: ByteBuffer?) async throws(FileOperationError)
     -> NamespaceDomain.Reply
   {
-    let serial = state.withLock { $0.activity.serial }
     do throws(CommandError<FileOperationError>) {
       let accepted = try await namespace.submit(command, id: id)
       
       state.withLock { state in
-        state.activity.noteSuccess(ofCommandSentAt: serial)
         if case .rename = command, !state.policies.scopes.isEmpty { state.policyChanges += 1 }
       }
       return accepted.reply
     } catch .refused(let error) {
       throw error
     } catch {
-      state.withLock { $0.activity.noteFailure() }
+      state.withLock { $0.hasUnpublishedFailure = true }
       try await confirmLeadership()
       logger.error("file system command failed", ["cause": .describing(error)])
       throw FileOperationError(error)
@@ -243,14 +239,13 @@ public final class FileService: Sendable {
   /// Has all clients drop their caches after a command has failed. The tables have caught up with the log once it takes commands again.
   func publishFailures() {
     guard namespace.refusal == nil,
-      state.withLock({ exchange(&$0.activity.hasUnpublishedFailure, with: false) })
+      state.withLock({ exchange(&$0.hasUnpublishedFailure, with: false) })
     else { return }
     changes.publish([.all], from: .zero)
   }
 
-  /// Waits for the commands that have been submitted. A creation that is being planned becomes a later command.
+  /// Waits for the commands that have been submitted.
   func awaitCommands() async throws(FileOperationError) {
-    state.withLock { $0.activity.outdatePlans() }
     do { try await commands.acquire(Self.commandsMaximum) } catch {
       throw FileOperationError(.interrupted)
     }
@@ -268,7 +263,6 @@ public final class FileService: Sendable {
   func changeExtendedAttribute(_ command: NamespaceCommand, by client: UUID? = nil)
     async throws(FileOperationError)
   {
-    if client != nil { try await recordAttributes(of: command.subject) }
     let attributes = try await change(command, by: client)
     openFile(attributes.inode)?.update(attributes)
   }
@@ -293,7 +287,6 @@ public final class FileService: Sendable {
     isBrief: Bool = true, isScan: Bool = false,
     _ query: @escaping @Sendable (NamespaceQueries) async throws(DatabaseError) -> Output
   ) async throws(FileOperationError) -> Output {
-    await recordCreationIfPossible()
     do {
       // Files stay readable on a full disk.
       return try await namespace.read(isBrief: isBrief, isScan: isScan, acceptsOutdated: true) {
@@ -391,9 +384,7 @@ public final class FileService: Sendable {
   func coding(of inode: StoredInode, isNew: Bool) async throws(FileOperationError) -> StripeCoding {
     let (number, policies) = (inode.attributes.inode, state.withLock { $0.policies })
     var coding = policies.standard
-    if isNew, let path = deferredCreation(of: number)?.path {
-      coding = policies.coding(of: path)
-    } else if !policies.scopes.isEmpty || !isNew {
+    if !policies.scopes.isEmpty || !isNew {
       let found = try await read { queries throws(DatabaseError) in
         (
           isNew ? nil : try await queries.extendedAttribute(StripeCoding.attribute, of: number),
@@ -414,10 +405,8 @@ public final class FileService: Sendable {
   /// Gives a file that has stayed open the policy that its path has now. Its stripes keep their size.
   func refreshPolicy(of file: OpenFile) async throws(FileOperationError) {
     let changes = state.withLock { $0.policyChanges }
-    if file.state.withLock({ $0.policyChanges }) == changes { return }
-    let isNew = deferredCreation(of: file.inode) != nil
-    let stored = isNew ? StoredInode(file.attributes) : try await inode(file.inode)
-    let policy = try await coding(of: stored, isNew: isNew)
+    if file.state.withLock({ $0.policyChanges == changes || $0.buffer.request.creation != nil }) { return }
+    let policy = try await coding(of: try await inode(file.inode), isNew: false)
     file.state.withLock { file in
       file.buffer.adopt(policy.with(stripeBytes: file.buffer.coding.stripeBytes))
       file.policyChanges = changes
@@ -480,7 +469,7 @@ public final class FileService: Sendable {
       logger.error(
         "written content discarded",
         [
-          "inode": .describing(file.inode), "path": .string(path ?? deferredCreation(of: inode)?.path ?? ""),
+          "inode": .describing(file.inode), "path": .string(path ?? ""),
           "cause": .error(failure),
         ])
     }
@@ -512,7 +501,7 @@ extension NamespaceCommand {
   /// Content is not included, since it is refused before it is buffered.
   fileprivate var addsToFiles: Bool {
     switch self {
-    case .create, .createFile, .link, .setExtendedAttribute: true
+    case .create, .link, .setExtendedAttribute: true
     default: false
     }
   }

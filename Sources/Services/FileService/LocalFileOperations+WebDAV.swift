@@ -25,6 +25,7 @@ extension LocalFileOperations: WebDAVOperations {
   public func lock(_ lock: PathLock) async throws(FileOperationError) -> PathLocks.Refusal? {
     if lock.root.first == FileName.snapshots { throw .snapshotIsReadOnly }
     try await service.gracePeriod.admit(reclaimer: nil)
+    try await service.recallAllLeases()
     var used = try await usedFiles(under: lock)
     for _ in 0..<Self.closingPolls where !used.isEmpty {
       guard await service.pause(Self.pollInterval) else { throw FileOperationError(.interrupted) }
@@ -36,6 +37,7 @@ extension LocalFileOperations: WebDAVOperations {
     var isGranted = false
     defer { if !isGranted { updatePathLocks { $0.remove(lock) } } }
     // Changes that have not seen the lock take effect before its holder reads the file.
+    try await service.recallAllLeases()
     try await service.awaitCommands()
     isGranted = try await usedFiles(under: lock).isEmpty
     return isGranted ? nil : .inUse

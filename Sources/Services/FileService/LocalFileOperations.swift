@@ -33,13 +33,13 @@ public final class LocalFileOperations: FileOperations {
 
   public let id: UUID
   let service: FileService
-  private let defersCreations: Bool
+  let leaseHolder: LockedValue<LeaseTable.Holder>
   private let state = LockedValue(State())
 
-  init(_ id: UUID, of service: FileService, defersCreations: Bool) {
+  init(_ id: UUID, of service: FileService) {
     self.id = id
     self.service = service
-    self.defersCreations = defersCreations
+    leaseHolder = LockedValue(LeaseTable.Holder(id, isRemote: false))
   }
 
   /// Closes all files and removes all locks.
@@ -57,17 +57,23 @@ public final class LocalFileOperations: FileOperations {
   public func lookUp(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    let found = try await service.read { queries throws(DatabaseError) in
-      try await queries.lookUp(name, in: directory, as: caller)
+    func query() async throws(FileOperationError) -> Result<FileAttributes, FileOperationError> {
+      try await service.read { queries throws(DatabaseError) in
+        try await queries.lookUp(name, in: directory, as: caller)
+      }
+    }
+    // Before the query, during which another client may store the file and give its lease back.
+    let mayBeHeld = service.lease(of: directory)?.client ?? id != id
+    var found = try await query()
+    if case .failure(let error) = found, error.number == .notFound {
+      try await service.visit(directory, by: id)
+      if mayBeHeld { found = try await query() }
     }
     return service.current(try found.get())
   }
 
   public func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
-    if service.deferredCreation(of: inode) != nil, let file = service.openFile(inode) {
-      return service.current(file.attributes)
-    }
-    return service.current(try await service.inode(inode).attributes)
+    service.current(try await service.inode(inode).attributes)
   }
 
   /// Returns the stored attributes of an inode that has a name or is open.
@@ -112,7 +118,6 @@ public final class LocalFileOperations: FileOperations {
         if file.withBuffer({ $0.awaitsContent }) { try await service.checkEmptying(file) }
         try await service.commit(file)
       }
-      try await service.recordAttributes(of: inode)
       let changed = try await service.change(.setAttributes(rest, inode, caller), by: id)
       service.openFile(inode)?.update(changed)
       attributes = service.current(changed)
@@ -129,19 +134,15 @@ public final class LocalFileOperations: FileOperations {
     async throws(FileOperationError) -> Bool
   {
     try await service.checkPathLocks(against: .inode(file.inode), by: id)
-    if defersCreations, !caller.needsCheck, await service.deferChange(change, of: file) { return true }
     // A new file has no former content that other permissions could expose.
     guard
       change == AttributeChange(modified: change.modified)
-        || file.withBuffer({ $0.isNew }),
+        || file.withBuffer({ $0.hasFreshNames && $0.commits == 0 }),
       !caller.needsCheck || [0, file.attributes.user].contains(caller.user)
     else { return false }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     guard file.withBuffer({ $0.isModified && $0.uncommittedStripes > 0 }) else { return false }
-    let now = service.clock.now()
-    if defersCreations, !caller.needsCheck, file.withBuffer({ $0.hold(change, at: now) }) { return true }
-    if file.withBuffer({ $0.waiting != AttributeChange() }) { return false }
     try await service.commitRequest(to: file, setting: change, as: caller)
     return true
   }
@@ -185,24 +186,18 @@ public final class LocalFileOperations: FileOperations {
   public func create(_ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await create(node, folder: "", mayDefer: false, as: name, in: directory, as: caller)
+    try await create(node, folder: "", as: name, in: directory, as: caller)
   }
 
   private func create(
-    _ node: NewNode, folder: String, mayDefer: Bool, as name: ByteBuffer, in directory: InodeNumber,
+    _ node: NewNode, folder: String, as name: ByteBuffer, in directory: InodeNumber,
     as caller: Caller
   ) async throws(FileOperationError) -> FileAttributes {
     let inode = NewInode(
       node.kind, mode: node.mode, maskedBits: node.maskedBits, device: node.device, target: node.target,
       folder: folder,
       fileID: node.fileID)
-    let deferred =
-      mayDefer
-      ? try await service.deferCreation(of: inode, name: name, in: directory, as: caller, by: id) : nil
-    let attributes =
-      if let deferred { deferred } else {
-        try await service.change(.create(inode, name: name, in: directory, caller), by: id)
-      }
+    let attributes = try await service.change(.create(inode, name: name, in: directory, caller), by: id)
     publish(.name(name, in: directory), .inode(directory))
     return attributes
   }
@@ -267,6 +262,7 @@ public final class LocalFileOperations: FileOperations {
     let attributes = try await existing(directory)
     if attributes.kind != .directory { throw FileOperationError(.notDirectory) }
     try Permissions.check(.read, of: attributes, for: caller)
+    try await service.visit(directory, by: id)
     if cookie == 0 && !keepsAccessTime { await service.recordAccess(attributes) }
     let entries = try await service.read { queries throws(DatabaseError) in
       try await queries.entries(of: directory, after: cookie, maximum: maximum)
@@ -291,7 +287,7 @@ public final class LocalFileOperations: FileOperations {
     var inode: StoredInode
     do {
       inode = StoredInode(
-        try await create(node, folder: folder, mayDefer: defersCreations, as: name, in: directory, as: caller)
+        try await create(node, folder: folder, as: name, in: directory, as: caller)
       )
     } catch {
       if error.number != .exists || mode.contains(.exclusive) { throw error }
@@ -305,7 +301,6 @@ public final class LocalFileOperations: FileOperations {
   public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
     -> OpenedFile
   {
-    if caller.needsCheck { try await service.recordAttributes(of: inode) }
     let stored = try await service.inode(inode)
     // A deleted file is used through the handles that were opened before.
     if stored.attributes.links == 0 && service.openFile(inode) == nil && !mode.contains(.reopen) {
@@ -346,18 +341,9 @@ public final class LocalFileOperations: FileOperations {
     async throws(FileOperationError)
     -> OpenedFile
   {
-    if state.withLock({ $0.handles.count >= Self.handlesMaximum }) {
-      throw FileOperationError(.tooManyOpenFiles, "a client may have \(Self.handlesMaximum) open files")
-    }
+    try checkHandleCount()
     let file = try await service.open(inode, isNew: isNew, writes: mode.changesContent)
-    if mode.changesContent { service.locks.beginUse(of: file.inode, by: id) }
-    let handle = state.withLock { state in
-      let handle = FileHandle(rawValue: state.next)
-      state.next += 1
-      state.handles[handle] = Handle(file: file, mode: mode, isRoot: caller.user == 0)
-      state.counts[file.inode, default: 0] += 1
-      return handle
-    }
+    let handle = addHandle(of: file, mode, as: caller)
     // A client that returns after a restart has writes to repeat, which it has acknowledged.
     if mode.changesContent && !mode.contains(.reopen) {
       do {
@@ -368,6 +354,25 @@ public final class LocalFileOperations: FileOperations {
       }
     }
     return OpenedFile(handle: handle, attributes: service.current(inode.attributes))
+  }
+
+  func checkHandleCount() throws(FileOperationError) {
+    if state.withLock({ $0.handles.count >= Self.handlesMaximum }) {
+      throw FileOperationError(.tooManyOpenFiles, "a client may have \(Self.handlesMaximum) open files")
+    }
+  }
+
+  func addHandle(of file: OpenFile, _ mode: OpenMode, as caller: Caller, isFlushed: Bool = false)
+    -> FileHandle
+  {
+    if mode.changesContent { service.locks.beginUse(of: file.inode, by: id) }
+    return state.withLock { state in
+      let handle = FileHandle(rawValue: state.next)
+      state.next += 1
+      state.handles[handle] = Handle(file: file, mode: mode, isRoot: caller.user == 0, isFlushed: isFlushed)
+      state.counts[file.inode, default: 0] += 1
+      return handle
+    }
   }
 
   private func handle(_ handle: FileHandle) throws(FileOperationError) -> Handle {
@@ -501,8 +506,6 @@ public final class LocalFileOperations: FileOperations {
       }
       failure = failure ?? service.discarded.error(of: inode)
     }
-    for inode in state.withLock({ Array($0.counts.keys) }) { try await service.recordAttributes(of: inode) }
-    try await service.recordCreation()
     try await JournaledContent(service).sync()
     if let failure { throw failure }
   }

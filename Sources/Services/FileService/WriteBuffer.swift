@@ -68,8 +68,6 @@ struct WriteBuffer: Sendable {
   private(set) var commits = 0
   /// Goes into the next commit.
   var request = ContentChange.Request()
-  /// The attributes that a program has set, and that wait for the commit of the content.
-  private(set) var waiting = AttributeChange()
 
   private var dirty: [UInt64: StripeBuffer] = [:]
   private var storing: [UInt64: StripeBuffer] = [:]
@@ -105,9 +103,6 @@ struct WriteBuffer: Sendable {
 
   var uncommittedStripes: Int { dirty.count + storing.count + stored.count }
 
-  /// True until the first commit of a file that was created by opening it.
-  var isNew: Bool { hasFreshNames && commits == 0 }
-
   /// True from a truncation to zero until its commit: the log still has the old content.
   var replacesContent: Bool { removedFrom == 0 }
 
@@ -128,7 +123,6 @@ struct WriteBuffer: Sendable {
       (attributes.size, attributes.storedBytes) = (own.size, own.storedBytes)
       (attributes.modified, attributes.changed) = (own.modified, max(own.changed, newer.changed))
     }
-    attributes = waiting.applied(to: attributes, at: attributes.changed)
     if dropsPrivileges { attributes.dropPrivileges() }
   }
 
@@ -143,25 +137,9 @@ struct WriteBuffer: Sendable {
     if policy.stripeBytes == coding.stripeBytes || (attributes.size == 0 && !isModified) { coding = policy }
   }
 
-  /// Takes over attributes that the next command records, and returns the result.
-  @discardableResult
-  mutating func set(_ change: AttributeChange, at time: Timestamp) -> FileAttributes {
-    if change.modified != nil { lastChange = written }
-    attributes = change.applied(to: attributes, at: time)
-    return attributes
-  }
-
-  /// Leaves a change of a new file to the commit of its content. Returns false if the change cannot wait.
-  mutating func hold(_ change: AttributeChange, at time: Timestamp) -> Bool {
-    // Programs that unpack or copy a file begin with its time.
-    guard isNew, change.modified != nil || lastChange != nil, change.mayWait(on: attributes) else {
-      return false
-    }
-    set(change, at: time)
-    waiting = waiting.followed(by: change)
-    // The content has the newest time, whether a write or a call has set it.
-    waiting.modified = nil
-    return true
+  /// Sets the time that the next commit records.
+  mutating func setModified(_ time: Timestamp) {
+    (lastChange, attributes.modified, isModified) = (written, time, true)
   }
 
   /// The time for new chunks, by which a salvage finds the newest content.
@@ -508,7 +486,6 @@ struct WriteBuffer: Sendable {
       stripes: stored.values.sorted { $0.index < $1.index }, removedFrom: removedFrom,
       removed: removed.sorted(), modified: attributes.modified.nanoseconds, dropsPrivileges: dropsPrivileges)
     change.request = request
-    if waiting != AttributeChange() { change.request.attributes = waiting }
     return change
   }
 
@@ -530,7 +507,6 @@ struct WriteBuffer: Sendable {
     let garbage = (replaced + doubtful.values).filter { stored[$0.index]?.version != $0.version }
     let effects = Effects(garbage: Set(garbage))
     (removedFrom, removed, doubtful, isPostponed) = (nil, [], [:], false)
-    if change.request.attributes == waiting { waiting = AttributeChange() }
     commits += 1
     if let first = change.removedFrom { committed = committed.filter { $0.key < first } }
     for index in change.removed { committed[index] = [:] }

@@ -196,7 +196,7 @@ import Testing
   @Test("A file that stays open follows a new policy, and a move", arguments: [false, true])
   func policyOfOpenFile(isMoved: Bool) async throws {
     try await FileServiceFixture().withService { service in
-      let client = service.connect(as: Self.client, defersCreations: true)
+      let client = service.connect(as: Self.client)
       let (name, safe) = (
         ByteBuffer("file"), try StripeCoding(dataChunks: 2, parityChunks: 2, stripeBytes: 2000)
       )

@@ -22,7 +22,7 @@ from ..clients.sync_client_peer import User
 from ..faults.test_flipped_bits import flip
 from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, read, write
 from ..files.packs import tear_chunk
-from ..files.test_small_files import COMMITS, UNPACKED, cost, state, unpack, unpacking_elsewhere
+from ..files.test_small_files import UNPACKED, assert_cost_of_untar, in_new_directory, state, unpacking_elsewhere
 from ..harness import PATIENCE, ROOT, Process, free_port, run, wait
 from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
 from ..harness.disks import cut_power
@@ -91,10 +91,9 @@ def test_a_snapshot_and_a_copy_with_patches_outlast_the_loss_of_the_leader(clust
     run(["cp", mount / "file", mount / "copy"])
     write(mount / "file", "replaced")
     os.truncate(mount / "copy", 2 * STRIPE)
-    assert cost(leader, COMMITS, unpack, [mount / name for name in "abcdefgh"]) <= 3
-    with unpacking_elsewhere(mount / "unpacked", cluster.folder):
+    with unpacking_elsewhere(in_new_directory(mount, "unpacked"), cluster.folder):
         cluster.destroy(leader)
-    assert state(mount / "unpacked") == UNPACKED
+    assert state(mount / "unpacked/file") == UNPACKED
     assert read(mount / ".snapshots/s/file") == content and read(mount / "copy") == content[: 2 * STRIPE]
     cluster.replace(leader)
     cluster.verify()
@@ -102,6 +101,7 @@ def test_a_snapshot_and_a_copy_with_patches_outlast_the_loss_of_the_leader(clust
     cluster.command("files", "snapshot", "delete", "s")
     wait("the space", lambda: not cluster.leader().tables("files").execute("SELECT 1 FROM kept_stripes").fetchall())
     cluster.verify()
+    assert_cost_of_untar(cluster.leader(), mount, cluster.folder)
 
 
 @with_mounts

@@ -194,6 +194,7 @@ class Files(Service):
             **dict.fromkeys(["data", "value", "target"], b"x"),
             "name": existing if name in ("Lookup", "Unlink", "Rmdir") else absent,
             "XattrRequest.name": b"user.a",
+            "CreateRequest.ino": 0,
             "mark": "1.1.2.0",
             "namespace": bytes(16),
             "old_name": existing,

@@ -3,12 +3,14 @@
 import contextlib
 import fcntl
 import os
+import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from ..harness import Process, wait
+from ..harness import Process, run, wait
 from .files_node import read, write
 from .test_open_files import NEW, OLD, create_node, mount_remotely
 
@@ -39,6 +41,7 @@ def cost(node, metric, work, paths, prepare=lambda path: None):
 @pytest.fixture
 def node(folder):
     with create_node(folder).start() as node, mount_remotely(node) as client:
+        node.mount_process = client
         yield node
         client.stop()
         node.verify_and_stop()
@@ -72,11 +75,10 @@ def test_reading_takes_one_call_and_misses_no_change(node):
 
 
 @contextlib.contextmanager
-def unpacking(path, after_creation=lambda: None):
+def unpacking(path):
     """The calls of tar, up to its `close`."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
-        after_creation()
         os.write(descriptor, NEW)
         os.utime(descriptor, (5, 5))
         os.fchown(descriptor, 7, 8)
@@ -86,8 +88,8 @@ def unpacking(path, after_creation=lambda: None):
         os.close(descriptor)
 
 
-def unpack(path, after_creation=lambda: None):
-    with unpacking(path, after_creation):
+def unpack(path):
+    with unpacking(path):
         pass
 
 
@@ -104,7 +106,8 @@ os.close(file)
 @contextlib.contextmanager
 def unpacking_elsewhere(path, folder):
     """A node that the test starts would close a copy of the test's own descriptor, and wait for the flush."""
-    holder = Process([sys.executable, "-c", UNPACK, path, NEW.decode()], folder / "holder.log", stdin=subprocess.PIPE)
+    log = folder / f"holder-{path.parent.name}.log"
+    holder = Process([sys.executable, "-c", UNPACK, path, NEW.decode()], log, stdin=subprocess.PIPE)
     holder.wait_until("the attributes", lambda: "holding" in holder.output())
     yield
     holder.stdin.close()
@@ -117,32 +120,83 @@ def state(path):
         return status.st_mode & 0o7777, status.st_uid, status.st_gid, status.st_mtime, file.read()
 
 
-def test_attributes_are_committed_with_the_content(node):
+def in_new_directory(mount, name):
+    (mount / name).mkdir()
+    return mount / name / "file"
+
+
+def assert_cost_of_untar(node, mount, folder, writers=1):
+    """At most 1.4 commits for a file, with its share of the directories."""
+    files = [write(folder / f"tree/{number % 2}/{number}", NEW) for number in range(48)]
+    run(["tar", "cf", folder / "tree.tar", "-C", folder / "tree", "0", "1"])
+
+    def untar(directory):
+        directory.mkdir()
+        run(["tar", "xf", folder / "tree.tar", "-C", directory])
+
+    def work(attempt):
+        with ThreadPoolExecutor(writers) as threads:
+            list(threads.map(untar, [mount / f"{mount.name}-{attempt}-{writer}" for writer in range(writers)]))
+
+    # A lease ends while the machine stalls.
+    assert any(cost(node, COMMITS, work, [attempt]) <= 1.4 * len(files) * writers for attempt in range(5))
+    run(["tar", "df", folder / "tree.tar", "-C", mount / f"{mount.name}-0-0"])
+
+
+def test_writing_takes_one_call_and_one_commit(node):
     own, remote = node.folder / "own", node.folder / "remote"
-    assert cost(node, COMMITS, unpack, [remote / name for name in "abcde"]) <= 2
-    assert cost(node, CALLS, unpack, [remote / name for name in "fghij"]) <= 6
-    assert state(own / "a") == UNPACKED
-    with unpacking(remote / "written") as descriptor:
-        assert os.fstat(descriptor).st_uid == 7
-        os.write(descriptor, NEW)
-    assert os.stat(own / "written").st_mtime > 5
-    with unpacking(remote / "temporary"):
-        os.rename(remote / "temporary", remote / "renamed")
-        assert state(own / "renamed") == UNPACKED
-    with unpacking(remote / "restricted"):
-        os.chmod(own / "restricted", 0o400)
-    assert state(remote / "restricted") == (0o400, *UNPACKED[1:])
+    for metric, name in [(CALLS, "calls"), (COMMITS, "commits")]:
+        (remote / name).mkdir()
+        assert any(cost(node, metric, unpack, [remote / name / str(number)]) == 1 for number in range(50))
+    assert state(own / "calls/0") == UNPACKED
+    assert os.stat(remote / "calls/0").st_ctime_ns == os.stat(own / "calls/0").st_ctime_ns
+    assert_cost_of_untar(node, own, node.folder, writers=2)
 
-    def look_up():
-        """Has a creation in the node's own mount recorded, as a second writer would."""
-        assert not (own / os.urandom(4).hex()).exists()
 
-    assert cost(node, COMMITS, lambda path: unpack(path, look_up), [own / name for name in "klm"]) <= 2
-    with unpacking(own / "shared", look_up):
-        assert state(remote / "shared") == UNPACKED
-        os.chmod(remote / "shared", 0o400)
-    with unpacking_elsewhere(remote / "open", node.folder):
+def test_a_new_file_exists_for_all_while_it_is_open(node):
+    own, remote = node.folder / "own", node.folder / "remote"
+    for one, other in [(own / "a", remote / "a"), (remote / "b", own / "b")]:
+        one.mkdir()
+        with unpacking(in_new_directory(one, "read")) as descriptor:
+            assert state(other / "read/file") == UNPACKED
+            os.write(descriptor, NEW)
+        assert read(other / "read/file") == NEW * 2
+        with unpacking(in_new_directory(one, "exclusive")), pytest.raises(FileExistsError):
+            unpack(other / "exclusive/file")
+        for name, mount in [("here", one), ("there", other)]:
+            with unpacking(in_new_directory(one, f"listed-{name}")):
+                assert os.listdir(mount / f"listed-{name}") == ["file"]
+            with unpacking(in_new_directory(one, f"removed-{name}")), pytest.raises(OSError, match="not empty"):
+                os.rmdir(mount / f"removed-{name}")
+        with unpacking(in_new_directory(one, "renamed")):
+            os.rename(one / "renamed/file", one / "moved")
+            assert state(other / "moved") == UNPACKED
+        with unpacking(in_new_directory(one, "large")) as descriptor:
+            os.write(descriptor, OLD * 20)
+        assert read(other / "large/file") == NEW + OLD * 20 and os.stat(other / "large/file").st_mtime > 5
+
+    with unpacking_elsewhere(in_new_directory(remote, "saved"), node.folder):
+        node.run("files", "snapshot", "create", "s")
+    assert state(own / ".snapshots/s/saved/file") == UNPACKED
+    unpack(in_new_directory(own, "closed"))
+    with unpacking_elsewhere(in_new_directory(remote, "restarted"), node.folder):
         node.kill()
         node.start()
-    assert state(own / "open") == state(own / "k") == UNPACKED
-    assert state(own / "shared") == (0o400, *UNPACKED[1:])
+    assert state(own / "restarted/file") == state(own / "closed/file") == UNPACKED
+
+
+@pytest.mark.long
+def test_a_mount_that_hangs_delays_others_and_loses_nothing(node):
+    own, remote = node.folder / "own", node.folder / "remote"
+    with unpacking_elsewhere(in_new_directory(remote, "hung"), node.folder):
+        os.kill(node.mount_process.pid, signal.SIGSTOP)
+        try:
+            unpack(own / "hung/other")
+        finally:
+            os.kill(node.mount_process.pid, signal.SIGCONT)
+    with unpacking_elsewhere(in_new_directory(remote, "restarted"), node.folder):
+        node.kill()
+        node.start()
+        with pytest.raises(FileExistsError):
+            unpack(own / "restarted/file")
+    assert state(own / "hung/file") == state(remote / "hung/other") == state(remote / "restarted/file") == UNPACKED

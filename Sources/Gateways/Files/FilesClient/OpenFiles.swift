@@ -25,7 +25,6 @@ final class OpenFiles: Sendable {
 
   let kept: KeptBytes
   let locks = HeldLocks()
-  let changes = HeldChanges()
   let prefetched = PrefetchedFiles()
   let located = LocatedSections()
   let logger: Logger
@@ -79,17 +78,14 @@ final class OpenFiles: Sendable {
   func outdate(_ inode: InodeNumber?) {
     prefetched.forget(inode)
     located.forget(inode)
-    changes.seal(inode)
   }
 
   /// Returns the function through which the attributes in the response to a query have to pass.
   func beginQuery() -> @Sendable (FileAttributes) -> FileAttributes {
-    // The response may be from before a flush that ends meanwhile.
-    let held = changes.all
     return { attributes in
       self.prefetched.compare(with: attributes)
       self.located.forget(attributes.inode)
-      return held[attributes.inode]?.applied(to: attributes) ?? attributes
+      return attributes
     }
   }
 

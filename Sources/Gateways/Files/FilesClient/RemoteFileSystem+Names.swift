@@ -85,12 +85,6 @@ extension RemoteFileSystem {
   public func setAttributes(
     _ change: AttributeChange, of inode: InodeNumber, through handle: FileHandle?, as caller: Caller
   ) async throws(FileOperationError) -> FileAttributes {
-    if let writer = files.writers(of: inode).first,
-      let held = files.changes.hold(change, of: writer, as: caller)
-    {
-      return held
-    }
-    try await storeHeldChange(of: inode)
     var file: RemoteFile?
     if let handle { file = try files.file(handle) }
     if let size = change.size { try await storeWrites(of: inode, beforeResizingTo: size) }
@@ -198,8 +192,7 @@ extension RemoteFileSystem {
   public func link(_ inode: InodeNumber, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await storeHeldChange(of: inode)
-    return try await performChange(of: { _ in [directory, inode] }, ifExecuted: Self.attributes) {
+    try await performChange(of: { _ in [directory, inode] }, ifExecuted: Self.attributes) {
       attempt throws(CallError) in
       if !attempt.unresolved.isEmpty,
         let found = try await self.find(name, in: directory, as: caller, attempt),
@@ -237,7 +230,6 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, in directory: InodeNumber, as caller: Caller,
     _ method: GRPCMethod<Wormfs_UnlinkRequest, Wormfs_Empty>
   ) async throws(FileOperationError) {
-    defer { files.changes.seal(nil) }
     try await performChange(of: { _ in [directory] }, ifExecuted: { _, _ in }) { attempt throws(CallError) in
       if !attempt.unresolved.isEmpty {
         guard let found = try await self.find(name, in: directory, as: caller, attempt) else { return }
@@ -256,8 +248,6 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
-    try await storeHeldChange(of: name, in: directory, as: caller)
-    if mode == .exchange { try await storeHeldChange(of: newName, in: newDirectory, as: caller) }
     try await performChange(of: { _ in [directory, newDirectory] }, ifExecuted: { _, _ in }) {
       attempt throws(CallError) in
       if let doubt = attempt.unresolved.first {
@@ -317,7 +307,6 @@ extension RemoteFileSystem {
   }
 
   public func syncDirectory(_ inode: InodeNumber) async throws(FileOperationError) {
-    for file in files.changes.all.keys { try await storeHeldChange(of: file) }
     try await syncNode(through: inode)
     try unsynced.reportLoss(of: inode, isDirectory: true)
   }
@@ -361,7 +350,6 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, to value: ByteBuffer, _ mode: ExtendedAttributeMode, of inode: InodeNumber,
     as caller: Caller
   ) async throws(FileOperationError) {
-    try await storeHeldChange(of: inode)
     // Earlier writes would remove the capabilities if they were repeated after a restart of the node.
     if name == ExtendedAttributeName.capabilities { try await storeWrites(of: inode) }
     try await performChange(of: { _ in [inode] }, ifExecuted: { _, _ in }) { attempt throws(CallError) in
@@ -378,7 +366,6 @@ extension RemoteFileSystem {
   public func removeExtendedAttribute(_ name: ByteBuffer, of inode: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
-    try await storeHeldChange(of: inode)
     try await performChange(of: { _ in [inode] }, ifExecuted: { _, _ in }) { attempt throws(CallError) in
       try await attempt.unresolved.checkNotExecuted(witness: inode, in: attempt.session)
       var request = Self.request(name, of: inode)

@@ -48,7 +48,6 @@ extension RemoteFileSystem {
       let response = try await attempt.session.call(Methods.create, request)
       let attributes = try attempt.session.received(response.attr)
       let isNew = attributes.fileID == attempt.session.fileID(of: attempt.request)
-      if isNew && self.configuration.combinesCalls { self.files.changes.add(new: attributes) }
       // A new file has nothing to truncate.
       return self.opened(
         attributes, request.exclusive ? mode.subtracting(.truncate) : mode, formerSize: isNew ? 0 : .max,
@@ -60,7 +59,6 @@ extension RemoteFileSystem {
   public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
     -> OpenedFile
   {
-    try await storeHeldChange(of: inode)
     if mode.contains(.truncate) { try await storeWrites(of: inode, beforeResizingTo: 0) }
     let before = LockedValue<ContentVersion?>(nil)
     let body: @Sendable (Attempt) async throws(CallError) -> OpenedFile = { attempt throws(CallError) in
@@ -93,7 +91,7 @@ extension RemoteFileSystem {
   }
 
   /// - Parameter formerSize: the size before a truncation.
-  private func opened(
+  func opened(
     _ attributes: FileAttributes, _ mode: OpenMode, formerSize: UInt64, _ caller: Caller,
     _ handle: ByteBuffer,
     _ session: NodeSession
@@ -113,7 +111,6 @@ extension RemoteFileSystem {
     -> ByteBuffer
   {
     let file = try files.file(handle)
-    try await storeHeldChange(of: file.inode)
     if let content = files.prefetched.read(file.inode, at: offset, count: count),
       file.mode.contains(.prefetch), file.post(.read)
     {
@@ -132,7 +129,6 @@ extension RemoteFileSystem {
     let file = try files.file(handle)
     guard file.mode.contains(.write) else { throw FileOperationError(.badDescriptor) }
     if try await gather(bytes, to: file, at: offset) { return }
-    if files.changes.all[file.inode] != nil { try await storeHeldChange(of: file.inode) }
     // Writes through several handles would not be repeated in their order.
     for other in files.writers(of: file.inode) where other !== file { try await store(other) }
     var (remaining, offset) = (bytes, offset)
@@ -248,7 +244,6 @@ extension RemoteFileSystem {
     async throws(FileOperationError)
   {
     let file = try files.file(handle)
-    files.changes.seal(file.inode)
     try await storeWrites(of: file.inode)
     let attributes = try await performChange(
       of: { [$0.inode] }, changesContent: true, ifExecuted: Self.attributes
@@ -271,7 +266,6 @@ extension RemoteFileSystem {
   {
     let (original, file) = (try files.file(source), try files.file(handle))
     for other in files.writers(of: file.inode) where other !== file { try await store(other) }
-    try await storeHeldChange(of: file.inode)
     let writes = file.doneWrites
     return try await perform { attempt throws(CallError) in
       var request = Wormfs_ShareRequest()
@@ -311,28 +305,12 @@ extension RemoteFileSystem {
 
   /// Stores what was written, which then need not be kept.
   func store(_ file: RemoteFile, syncs: Bool = false) async throws(FileOperationError) {
-    files.changes.seal(file.inode)
-    if files.changes.all[file.inode] == nil { return try await store(file, with: nil, syncs: syncs) }
-    await files.changes.sending.lock(file.inode)
-    defer { files.changes.sending.unlock(file.inode) }
-    try await store(file, with: files.changes.all[file.inode], syncs: syncs)
-    files.changes.remove(file.inode)
-  }
-
-  private func store(_ file: RemoteFile, with held: HeldChanges.Held?, syncs: Bool)
-    async throws(FileOperationError)
-  {
     let (writes, changes) = (file.doneWrites, unsynced.lastNumber)
     // After an error they are kept, so that a later flush cannot succeed without them.
     try await perform { attempt throws(CallError) in
       var request = Wormfs_HandleRequest()
       request.handle = try await self.files.handle(of: file, in: attempt.session)
       request.brief = writes.isEmpty
-      // If the writes were dropped, the attributes would make another content look complete.
-      if let held, file.hasWrites {
-        (request.change, request.before) = (Wormfs_SetAttrRequest(held.change), Wormfs_Attr(held.before))
-        if let caller = attempt.caller(held.caller) { request.change.caller = caller }
-      }
       let response = try await attempt.session.call(syncs ? Methods.fsync : Methods.flush, request)
       if !request.brief { self.files.noteVersion(try attempt.session.received(response.attr)) }
       if syncs {
@@ -378,6 +356,10 @@ extension RemoteFileSystem {
   }
 
   public func close(_ handle: FileHandle) async throws(FileOperationError) {
+    try await close(handle, isLazy: false)
+  }
+
+  func close(_ handle: FileHandle, isLazy: Bool) async throws(FileOperationError) {
     let file = try files.file(handle)
     var failure: FileOperationError?
     do { try await settleWrites() } catch { failure = error }
@@ -386,7 +368,8 @@ extension RemoteFileSystem {
     }
     // Other clients may be waiting for the end of a writer or of a lock.
     let mayWait =
-      configuration.combinesCalls && !file.mode.contains(.write) && !files.locks.hasLock(on: file.inode)
+      configuration.combinesCalls && (isLazy && failure == nil || !file.mode.contains(.write))
+      && !files.locks.hasLock(on: file.inode)
     files.locks.removeAll(of: file)
     do {
       if !(mayWait && file.post(.released)) {
@@ -398,7 +381,6 @@ extension RemoteFileSystem {
       failure = failure ?? error
     }
     files.remove(handle)
-    if file.mode.contains(.write) { files.changes.remove(file.inode) } else { files.changes.seal(file.inode) }
     if files.files(of: file.inode).isEmpty { files.prefetched.forget(file.inode) }
     try file.reportLoss()
     if let failure { throw failure }

@@ -37,6 +37,8 @@ final class FileSession: Sendable {
   /// The name under which the client reclaims its locks after a restart of the node; nil if it does not.
   let lockHolder: UUID?
   let files: any FileOperations
+  /// Nil unless the client has named itself.
+  let leasing: (any LeaseGranting)?
   /// Shared by the sessions of the user.
   let quota: OpenFileQuota
   let requests = RequestLog()
@@ -60,6 +62,8 @@ final class FileSession: Sendable {
     self.client = client
     self.lockHolder = lockHolder
     self.files = files
+    leasing = lockHolder == nil ? nil : files as? any LeaseGranting
+    if let lockHolder { leasing?.identify(as: lockHolder) }
     self.handlesMaximum = handlesMaximum
     self.quota = quota
     self.logger = logger

@@ -17,7 +17,8 @@ extension FilesRPCService {
       let caller = try client.caller(
         of: request, user: request.hasUid ? request.uid : nil, group: request.hasGid ? request.gid : nil)
       let opened = try await client.session.open(mode) { () throws(FileOperationError) in
-        try await client.files.createAndOpen(
+        if request.ino != 0 { return try await self.store(request, mode, as: caller, client) }
+        return try await client.files.createAndOpen(
           NewNode(
             .file, mode: request.mode, maskedBits: request.maskedBits, fileID: client.fileID(for: request)),
           as: request.name,
@@ -271,7 +272,6 @@ extension FilesRPCService {
   ) async throws(GRPCStatus) -> Wormfs_AttrResponse {
     let flushed = try await respond(to: call) { client throws(FileOperationError) in
       let open = try handle(request.handle, of: client)
-      try await setAttributes(in: request, of: open.inode, client)
       try await client.files.flush(open.handle)
       return try await response(of: open.inode, client, isBrief: request.brief)
     }
@@ -289,33 +289,9 @@ extension FilesRPCService {
         return try await response(of: directory, client, isBrief: request.brief)
       }
       let open = try handle(request.handle, of: client)
-      try await setAttributes(in: request, of: open.inode, client)
       try await client.files.sync(open.handle)
       return try await response(of: open.inode, client, isBrief: request.brief)
     }
-  }
-
-  /// Makes a change that the client has held back. What others have set meanwhile is newer, and stays.
-  private func setAttributes(in request: Wormfs_HandleRequest, of inode: InodeNumber, _ client: Client)
-    async throws(FileOperationError)
-  {
-    guard request.hasChange else { return }
-    if client.user.role == .readonly { throw FileOperationError(.readOnly) }
-    guard var change = AttributeChange(request.change), change.size == nil else {
-      throw FileOperationError(.invalid, "a size, unknown attributes, or a time out of range")
-    }
-    let (caller, found) = (
-      try client.caller(of: request.change), try await client.files.attributes(of: inode)
-    )
-    if found.user != request.before.uid {
-      // The file is no longer the caller's, but its content must still be stored.
-      if caller.needsCheck && caller.user != 0 { return }
-      change.user = nil
-    }
-    if found.group != request.before.gid { change.group = nil }
-    if found.mode != request.before.mode || found.accessACL != nil { change.mode = nil }
-    if found.size != request.before.size { (change.accessed, change.modified) = (nil, nil) }
-    _ = try await client.files.setAttributes(change, of: inode, through: nil, as: caller)
   }
 
   public func release(

@@ -140,7 +140,7 @@ final class KernelCache: Sendable {
     }
   }
 
-  private func add(_ change: FileSystemChange) {
+  func add(_ change: FileSystemChange) {
     serial.wrappingAdd(1, ordering: .acquiringAndReleasing)
     withoutACL.withLock { inodes in
       if case .inode(let inode) = change { inodes.set(nil, of: inode) }

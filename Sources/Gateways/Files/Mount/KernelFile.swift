@@ -63,7 +63,7 @@ final class KernelFile: Sendable {
   /// content too, and report its errors.
   var needsFlush: Bool { flushedWrites.load(ordering: .acquiring) < writes.load(ordering: .acquiring) }
 
-  /// The service may leave the creation of a file to its first flush.
+  /// A new file may be held until its first flush.
   func noteCreation() { writes.add(1, ordering: .releasing) }
 
   func flush(_ operations: any FileOperations) async throws(FileOperationError) {

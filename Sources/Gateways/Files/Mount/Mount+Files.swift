@@ -90,6 +90,10 @@ extension Mount {
         // POSIX: a process that closes any descriptor of a file loses all its locks there.
         if isLocked { try await mount.operations.unlock(0..<UInt64.max, of: owner, of: file.handle) }
         if file.needsFlush { try await file.flush(mount.operations) }
+        // The node has given a held file a new time of its last change.
+        if file.handle.rawValue & LeasingFileSystem.heldBit != 0 {
+          fuse_lowlevel_notify_inval_inode(mount.session, file.inode.rawValue, -1, 0)
+        }
         request.succeed()
       }
     }

@@ -53,13 +53,17 @@ public final class Mount: @unchecked Sendable {
   ) async throws(MountError) {
     self.directory = directory
     point = MountPoint(directory: directory, logger: logger)
-    self.operations = operations
     self.options = options
     self.group = group
     self.logger = logger
     client = UUID.random()
     locks = MountLocks(waitsMaximum: options.lockWaitsMaximum)
     cache = KernelCache(options)
+    if options.usesCache, let node = operations as? any DirectoryLeasing {
+      self.operations = LeasingFileSystem(node, cache: cache, on: group.next(), logger: logger)
+    } else {
+      self.operations = operations
+    }
     try await runBlocking { () throws(MountError) in try self.attach() }
     state.withLock { $0.openChannels = channels }
     for channel in channels { channel.start() }
@@ -172,6 +176,7 @@ public final class Mount: @unchecked Sendable {
     let watching = state.withLock { $0.watching.take() }
     watching?.cancel()
     for file in openFiles.removeAll() { await close(file) }
+    await (operations as? LeasingFileSystem)?.stop()
     do {
       try await runBlocking { () throws(MountError) in self.close() }
     } catch {

@@ -182,14 +182,4 @@ extension AttributeChange {
     (file.modified, file.changed) = (modified?.timestamp(time) ?? file.modified, time)
     return file
   }
-
-  /// True if the owner of a file is certainly allowed this change, and if no user keeps a right because the change is late.
-  public func mayWait(on file: FileAttributes) -> Bool {
-    let new = applied(to: file, at: file.changed)
-    // The owner could take any permission back.
-    return size == nil && accessed != .now && modified != .now && file.accessACL == nil
-      && !file.hasCapabilities
-      && (file.mode | new.mode) & 0o6000 == 0 && file.mode & ~new.mode & 0o077 == 0
-      && ((new.user, new.group) == (file.user, file.group) || file.user == 0 && file.mode & 0o077 == 0)
-  }
 }

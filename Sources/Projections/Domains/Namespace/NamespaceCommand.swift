@@ -8,7 +8,6 @@ public enum NamespaceCommand: Hashable, Sendable {
   /// Creates the root directory; changes nothing if it exists.
   case createRoot(mode: UInt32, user: UInt32, group: UInt32)
   case create(NewInode, name: ByteBuffer, in: InodeNumber, Caller)
-  case createFile(NewFile)
   /// The content goes to the new inode, whichever it names.
   case storeFile(WholeFile, id: UUID, ContentChange)
   case link(InodeNumber, name: ByteBuffer, in: InodeNumber, Caller)
@@ -37,7 +36,7 @@ public enum NamespaceCommand: Hashable, Sendable {
   case expireNames(until: Timestamp)
   /// Returns the number of a disk, and gives it one if it has none.
   case numberDisk(UUID)
-  /// Leaves out at least `count` numbers of inodes, and all below `next`.
+  /// Leaves out at least `count` numbers of inodes, and all below `next`. Only a `NewFile` can get such a number.
   case skipNumbers(count: UInt64, next: UInt64)
   case recordRun(ServiceRun)
   case recordScrub(ScrubCursor)
@@ -56,7 +55,6 @@ public enum NamespaceCommand: Hashable, Sendable {
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
       .removeDirectory(_, let directory, _), .restore(_, _, let directory, _, _):
       directory
-    case .createFile(let file): file.directory
     case .storeFile(let file, _, _): file.rename.newDirectory
     case .removeReplaced(_, let directory, _, _): directory
     case .rename(let rename, _): rename.directory
@@ -156,6 +154,8 @@ public struct ContentChange: Hashable, Sendable {
     /// They are set after the content.
     public var attributes = AttributeChange()
     public var caller = Caller.root
+    /// The file, if the same command creates it.
+    public var creation: NewFile?
 
     public init() {}
   }

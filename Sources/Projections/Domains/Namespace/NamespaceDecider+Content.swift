@@ -197,8 +197,11 @@ extension NamespaceDecider {
     NamespaceDomain
   > {
     var event = Varve_Files_V1_NumbersSkipped()
-    event.last = max(try await nextNumber().rawValue + count, min(next, InodeNumber.skippedMaximum)) - 1
-    return accepted(.numbersSkipped(event), about: .root)
+    var reply = Reply()
+    reply.firstNumber = try await nextNumber().rawValue
+    event.last = max(reply.firstNumber + count, min(next, InodeNumber.skippedMaximum)) - 1
+    return .accepted(
+      [NewEvent(.numbersSkipped(event), about: EventKey.inode(InodeNumber.root.rawValue))], reply: reply)
   }
 
   // MARK: Disks

@@ -21,7 +21,6 @@ struct NamespaceDecider {
     case .createRoot(let mode, let user, let group): try await createRoot(mode, user, group)
     case .create(let node, let name, let directory, let caller):
       accepted(try await creation(of: node, name, in: directory, caller), about: directory)
-    case .createFile(let file): try await create(file)
     case .storeFile(let file, let id, let content): try await store(file, id: id, content)
     case .link(let inode, let name, let directory, let caller):
       try await link(inode, name, in: directory, caller)
@@ -35,7 +34,11 @@ struct NamespaceDecider {
       accepted(try set(change, of: try await existing(inode), caller), about: inode)
     case .access(let inode, let time): access(inode, at: time)
     case .write(let change):
-      accepted(try await write(change, to: try await file(change.inode)), about: change.inode)
+      if let file = change.request.creation {
+        try await create(file, with: change)
+      } else {
+        accepted(try await write(change, to: try await file(change.inode)), about: change.inode)
+      }
     case .moveStripe(let stripe, let version, let origin):
       try await move(stripe, replacing: version, of: origin)
     case .setExtendedAttribute(let name, let value, let rule, let inode, let caller):
@@ -102,9 +105,11 @@ struct NamespaceDecider {
   func accepted(_ change: Change, about inode: InodeNumber) -> Decision<NamespaceDomain> {
     var reply = Reply()
     reply.attributes = change.attributes.message
-    return .accepted(
-      change.events.map { NewEvent($0.at(now.nanoseconds), about: EventKey.inode(inode.rawValue)) },
-      reply: reply)
+    return .accepted(events(of: change, about: inode), reply: reply)
+  }
+
+  func events(of change: Change, about inode: InodeNumber) -> [NewEvent<NamespaceEvent>] {
+    change.events.map { NewEvent($0.at(now.nanoseconds), about: EventKey.inode(inode.rawValue)) }
   }
 
   /// Returns an inode that is about to change.
@@ -187,7 +192,8 @@ struct NamespaceDecider {
   }
 
   func creation(
-    of node: NewInode, _ name: ByteBuffer, in number: InodeNumber, _ caller: Caller
+    of node: NewInode, _ name: ByteBuffer, in number: InodeNumber, _ caller: Caller,
+    reserved: InodeNumber? = nil
   ) async throws(DecisionFailure) -> Change {
     let directory = try await directory(number, with: name, caller)
     if try await read({ queries throws(DatabaseError) in try await queries.cookie(of: name, in: number) })
@@ -208,7 +214,7 @@ struct NamespaceDecider {
       throw refuse(.exists, "\(other.attributes.links == 0 ? "a deleted" : "another") file has the id \(id)")
     }
     var event = Varve_Files_V1_InodeCreated()
-    event.inode = try await nextNumber().rawValue
+    event.inode = if let reserved { reserved.rawValue } else { try await nextNumber().rawValue }
     let id = node.fileID ?? newIdentifier()
     event.fileID = bytes(of: id)
     (event.directory, event.name) = (number.rawValue, name)

@@ -4,36 +4,49 @@ import Disk
 import Projections
 public import Runtime
 
-/// A file whose creation, attributes and first content are recorded by one command.
-///
-/// Its creator has been told the number, the ID and the time beforehand. So no other command may be decided between
-/// `NamespaceQueries.plan` and this one.
+/// A file that a mount has created in its memory. One command records its name, its attributes and its first content.
 public struct NewFile: Hashable, Sendable {
-  let node: NewInode
-  let name: ByteBuffer
-  let directory: InodeNumber
-  let caller: Caller
-  /// Those of the empty file.
-  public let attributes: FileAttributes
-  /// Its permissions are not checked.
+  /// One of the numbers that were reserved for the mount.
+  public let inode: InodeNumber
+  public var node: NewInode
+  public let name: ByteBuffer
+  public let directory: InodeNumber
+  public let caller: Caller
+  public let created: Timestamp
+  /// The attributes that were set since the creation, and the time of the last write.
   public var change = AttributeChange()
-  public var content: ContentChange?
+
+  public init(
+    _ inode: InodeNumber, _ node: NewInode, name: ByteBuffer, in directory: InodeNumber, as caller: Caller,
+    at created: Timestamp
+  ) {
+    (self.inode, self.node, self.name) = (inode, node, name)
+    (self.directory, self.caller, self.created) = (directory, caller, created)
+  }
+}
+
+extension FileAttributes {
+  /// The attributes of an empty file without privileges that a user creates in a directory.
+  public init(_ file: NewFile, in directory: FileAttributes, of owner: Caller) {
+    let (mode, list) = directory.inheritance(mode: file.node.mode, maskedBits: file.node.maskedBits)
+    self.init(
+      inode: file.inode, fileID: file.node.fileID ?? .zero, kind: .file, mode: mode, links: 1,
+      user: owner.user,
+      group: directory.mode & 0o2000 != 0 ? directory.group : owner.group, size: 0, storedBytes: 0,
+      accessed: file.created, modified: file.created, changed: file.created, created: file.created,
+      generation: 0)
+    accessACL = list
+  }
 }
 
 extension NamespaceQueries {
-  /// Decides the creation of a file without recording it. It is refused by the rules of `NamespaceCommand.create`.
-  public func plan(
-    _ node: NewInode, name: ByteBuffer, in directory: InodeNumber, as caller: Caller, at now: Timestamp
-  ) async throws(DatabaseError) -> Result<NewFile, FileOperationError> {
-    let decider = NamespaceDecider(queries: self, now: now) {
-      // Like the IDs that commands draw, it begins with the time. That keeps new rows together in the index.
-      var random = SystemRandomNumberGenerator()
-      return UUID(version7: now.milliseconds, random: (random.next(), random.next()))
-    }
+  /// Returns the attributes that a file would get before its content, or the reason why the file would be refused.
+  public func plan(_ file: NewFile, at now: Timestamp) async throws(DatabaseError)
+    -> Result<FileAttributes, FileOperationError>
+  {
+    let decider = NamespaceDecider(queries: self, now: now) { .zero }
     do {
-      let attributes = try await decider.creation(of: node, name, in: directory, caller).attributes
-      return .success(
-        NewFile(node: node, name: name, directory: directory, caller: caller, attributes: attributes))
+      return .success(try await decider.creation(of: file).attributes)
     } catch {
       switch error {
       case .refused(let error): return .failure(error)
@@ -44,34 +57,42 @@ extension NamespaceQueries {
 }
 
 extension NamespaceDecider {
-  /// The events are those of the three separate commands, so readers of the log see no difference.
-  func create(_ file: NewFile) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    let planned = file.attributes
-    var events: [NewEvent<NamespaceEvent>] = []
-    var stored = StoredInode(planned)
-    func add(_ change: Change, about inode: InodeNumber, at time: Timestamp) {
-      events += change.events.map { NewEvent($0.at(time.nanoseconds), about: EventKey.inode(inode.rawValue)) }
-      stored.attributes = change.attributes
+  /// The events are those of three separate commands, so readers of the log see no difference.
+  func create(_ file: NewFile, with content: ContentChange) async throws(DecisionFailure)
+    -> Decision<NamespaceDomain>
+  {
+    var file = file
+    if content.size > 0 { file.change.modified = nil }
+    var (events, attributes) = try await creation(of: file)
+    if content.size > 0 {
+      // Last, so that the content is never under permissions that its writer has withdrawn.
+      let written = try await write(content, to: StoredInode(attributes))
+      (events, attributes) = (events + self.events(of: written, about: file.inode), written.attributes)
     }
-    let found = try await read { queries throws(DatabaseError) in try await queries.inode(planned.inode) }
-    if let found, found.attributes.fileID == planned.fileID {
-      // This repeats a command that failed although its events were recorded.
-      stored = found
-    } else {
-      let earlier = NamespaceDecider(queries: queries, now: planned.created) { planned.fileID }
-      let creation = try await earlier.creation(of: file.node, file.name, in: file.directory, file.caller)
-      guard creation.attributes == planned else {
-        throw refuse(.stale, "the file system has changed meanwhile")
-      }
-      add(creation, about: file.directory, at: planned.created)
-    }
-    if file.change != AttributeChange() {
-      add(try set(file.change, of: stored.attributes, .root), about: planned.inode, at: now)
-    }
-    // Last, so that the content is never under permissions that its writer has withdrawn.
-    if let content = file.content { add(try await write(content, to: stored), about: planned.inode, at: now) }
     var reply = Reply()
-    reply.attributes = stored.attributes.message
+    reply.attributes = attributes.message
     return .accepted(events, reply: reply)
+  }
+
+  fileprivate func creation(of file: NewFile) async throws(DecisionFailure)
+    -> (events: [NewEvent<NamespaceEvent>], attributes: FileAttributes)
+  {
+    let isTaken = try await read { queries throws(DatabaseError) in
+      if try await queries.inode(file.inode) != nil { return true }
+      // The number is also the position of the name, which a rename may have passed on from a former file.
+      let next = try await queries.entries(of: file.directory, after: file.inode.rawValue - 1, maximum: 1)
+      return next.first?.cookie == file.inode.rawValue
+    }
+    if isTaken { throw refuse(.exists, "the number \(file.inode) is in use") }
+    // The directory gets this time too, and its times must rise.
+    let earliest = Timestamp(nanoseconds: try await existing(file.directory).changed.nanoseconds + 1)
+    let earlier = NamespaceDecider(
+      queries: queries, now: min(max(file.created, earliest), now), newIdentifier: newIdentifier)
+    let created = try await earlier.creation(
+      of: file.node, file.name, in: file.directory, file.caller, reserved: file.inode)
+    let first = earlier.events(of: created, about: file.directory)
+    if file.change == AttributeChange() { return (first, created.attributes) }
+    let changed = try set(file.change, of: created.attributes, file.caller)
+    return (first + events(of: changed, about: file.inode), changed.attributes)
   }
 }

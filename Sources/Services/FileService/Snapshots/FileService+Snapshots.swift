@@ -29,6 +29,7 @@ extension FileService {
     try FileSnapshot.checkName(name)
     state.withLock { $0.snapshotsBeingTaken += 1 }
     defer { state.withLock { $0.snapshotsBeingTaken -= 1 } }
+    try await recallAllLeases()
     try await commitOpenFiles()
     let open = state.withLock { Set($0.files.keys.filter(\.isInSnapshot)) }
     _ = try await submit(.createSnapshot(name, schedule: schedule, openInodes: open))

@@ -208,11 +208,11 @@ enum EventComments {
     varve.files.v1.Restored.directory_id 16 bytes if the inode is a directory, which returns with a new id; otherwise empty.
     varve.files.v1.Restored.directory_modified_ns The time of modification that `directory` gets in place of the event's.
     varve.files.v1.NamesExpired Names that were deleted up to a time can no longer be restored.
-    varve.files.v1.NumbersSkipped The numbers of inodes and names up to this one are not used, since events that were lost may have given them out.
+    varve.files.v1.NumbersSkipped The numbers of inodes and names up to this one are left out: they are reserved for a mount, or lost events may have given them out.
     varve.files.v1.DiskNumbered A disk got the number by which stripes refer to it.
     varve.files.v1.DiskNumbered.disk_id 16 bytes: the disk's id in the cluster.
     varve.files.v1.LockHolderChanged A client on another machine has begun to use locks, or has gone. After a restart the node waits for such clients to reclaim their locks before it grants others.
-    varve.files.v1.LockHolderChanged.client 16 bytes.
+    varve.files.v1.LockHolderChanged.client 16 bytes. A UUID of version 8 stands for a mount with leases of directories, and ends with its first reserved inode number.
     varve.files.v1.SnapshotCreated The state of the file system after all earlier events is kept.
     varve.files.v1.SnapshotCreated.number Never used again.
     varve.files.v1.SnapshotCreated.schedule The schedule that has created it; empty if a user has.

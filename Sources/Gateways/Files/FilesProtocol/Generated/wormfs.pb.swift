@@ -1037,6 +1037,31 @@ public struct Wormfs_CreateRequest: Protobuf.Message {
   /// The bits that the umask has removed from `mode`. They count if the directory has a default ACL.
   public var maskedBits: UInt32 = 0
 
+  /// A reserved number, for a file that the client has created under a lease. Such a call is exclusive, and a repetition only
+  /// opens the file. The next three fields need it.
+  public var ino: UInt64 = 0
+
+  public var crtime: Wormfs_Time {
+    get { self._crtime ?? Wormfs_Time() }
+    set { self._crtime = newValue }
+  }
+  public var hasCrtime: Bool { self._crtime != nil }
+  public mutating func clearCrtime() { self._crtime = nil }
+
+  /// Attributes other than the size. Only `valid` and `attr` count.
+  public var change: Wormfs_SetAttrRequest {
+    get { self._change?.value ?? Wormfs_SetAttrRequest() }
+    set { self._change = Protobuf.ProtobufBox(newValue) }
+  }
+  public var hasChange: Bool { self._change != nil }
+  public mutating func clearChange() { self._change = nil }
+
+  /// At most 256 KiB.
+  public var content: ByteBuffer {
+    get { self._content ?? ByteBuffer() }
+    set { self._content = newValue.isEmpty ? nil : newValue }
+  }
+
   /// See OpenSession.
   public var request: UInt64 = 0
 
@@ -1050,6 +1075,9 @@ public struct Wormfs_CreateRequest: Protobuf.Message {
   private var _name: ByteBuffer?
   private var _uid: UInt32?
   private var _gid: UInt32?
+  private var _crtime: Wormfs_Time?
+  private var _change: Protobuf.ProtobufBox<Wormfs_SetAttrRequest>?
+  private var _content: ByteBuffer?
   private var _caller: Wormfs_Caller?
 
   public init() {}
@@ -1063,6 +1091,10 @@ public struct Wormfs_CreateRequest: Protobuf.Message {
     .optional(6, .uint32, MemoryLayout<Self>.offset(of: \._gid)),
     .plain(7, .bool, MemoryLayout<Self>.offset(of: \.exclusive)),
     .plain(8, .uint32, MemoryLayout<Self>.offset(of: \.maskedBits)),
+    .plain(9, .uint64, MemoryLayout<Self>.offset(of: \.ino)),
+    .optional(10, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._crtime)),
+    .boxed(11, Wormfs_SetAttrRequest.self, MemoryLayout<Self>.offset(of: \._change)),
+    .plain(12, .bytes, MemoryLayout<Self>.offset(of: \._content)),
     .plain(14, .uint64, MemoryLayout<Self>.offset(of: \.request)),
     .optional(15, Wormfs_Caller.self, MemoryLayout<Self>.offset(of: \._caller)),
   ])
@@ -1511,25 +1543,7 @@ public struct Wormfs_HandleRequest: Protobuf.Message {
   /// The response has no attributes.
   public var brief: Bool = false
 
-  /// Flush and Fsync: attributes other than the size, which are committed with the content. Its `ref` and `request` are ignored.
-  public var change: Wormfs_SetAttrRequest {
-    get { self._change?.value ?? Wormfs_SetAttrRequest() }
-    set { self._change = Protobuf.ProtobufBox(newValue) }
-  }
-  public var hasChange: Bool { self._change != nil }
-  public mutating func clearChange() { self._change = nil }
-
-  /// The file before `change`. An owner, a group or a mode that has changed since stays, and so do the times if the size has changed.
-  public var before: Wormfs_Attr {
-    get { self._before?.value ?? Wormfs_Attr() }
-    set { self._before = Protobuf.ProtobufBox(newValue) }
-  }
-  public var hasBefore: Bool { self._before != nil }
-  public mutating func clearBefore() { self._before = nil }
-
   private var _handle: ByteBuffer?
-  private var _change: Protobuf.ProtobufBox<Wormfs_SetAttrRequest>?
-  private var _before: Protobuf.ProtobufBox<Wormfs_Attr>?
 
   public init() {}
 
@@ -1538,8 +1552,106 @@ public struct Wormfs_HandleRequest: Protobuf.Message {
     .plain(2, .bool, MemoryLayout<Self>.offset(of: \.datasync)),
     .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.ino)),
     .plain(5, .bool, MemoryLayout<Self>.offset(of: \.brief)),
-    .boxed(6, Wormfs_SetAttrRequest.self, MemoryLayout<Self>.offset(of: \._change)),
-    .boxed(7, Wormfs_Attr.self, MemoryLayout<Self>.offset(of: \._before)),
+  ])
+}
+
+/// The message `wormfs.LeaseRequest`.
+public struct Wormfs_LeaseRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var ino: UInt64 = 0
+
+  /// Names the lease. A client counts its requests from 1.
+  public var serial: UInt64 = 0
+
+  /// The block of which the client has numbers left; 0 for none.
+  public var block: UInt64 = 0
+
+  public var caller: Wormfs_Caller {
+    get { self._caller ?? Wormfs_Caller() }
+    set { self._caller = newValue }
+  }
+  public var hasCaller: Bool { self._caller != nil }
+  public mutating func clearCaller() { self._caller = nil }
+
+  private var _caller: Wormfs_Caller?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.LeaseRequest", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.ino)),
+    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.serial)),
+    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.block)),
+    .optional(15, Wormfs_Caller.self, MemoryLayout<Self>.offset(of: \._caller)),
+  ])
+}
+
+/// The message `wormfs.LeaseResponse`.
+public struct Wormfs_LeaseResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// The directory; absent if the lease is refused.
+  public var attr: Wormfs_Attr {
+    get { self._attr?.value ?? Wormfs_Attr() }
+    set { self._attr = Protobuf.ProtobufBox(newValue) }
+  }
+  public var hasAttr: Bool { self._attr != nil }
+  public mutating func clearAttr() { self._attr = nil }
+
+  /// All names in the directory, if `complete`.
+  public var names: [ByteBuffer] = []
+
+  public var complete: Bool = false
+
+  /// The first of 1024 inode numbers that are reserved for the client.
+  public var block: UInt64 = 0
+
+  /// The node's clock.
+  public var now: Wormfs_Time {
+    get { self._now ?? Wormfs_Time() }
+    set { self._now = newValue }
+  }
+  public var hasNow: Bool { self._now != nil }
+  public mutating func clearNow() { self._now = nil }
+
+  /// The owner of new files; absent with the role admin.
+  public var owner: Wormfs_Caller {
+    get { self._owner ?? Wormfs_Caller() }
+    set { self._owner = newValue }
+  }
+  public var hasOwner: Bool { self._owner != nil }
+  public mutating func clearOwner() { self._owner = nil }
+
+  private var _attr: Protobuf.ProtobufBox<Wormfs_Attr>?
+  private var _now: Wormfs_Time?
+  private var _owner: Wormfs_Caller?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.LeaseResponse", [
+    .boxed(1, Wormfs_Attr.self, MemoryLayout<Self>.offset(of: \._attr)),
+    .repeated(2, .bytes, MemoryLayout<Self>.offset(of: \.names)),
+    .plain(3, .bool, MemoryLayout<Self>.offset(of: \.complete)),
+    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.block)),
+    .optional(5, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._now)),
+    .optional(6, Wormfs_Caller.self, MemoryLayout<Self>.offset(of: \._owner)),
+  ])
+}
+
+/// The message `wormfs.Leases`.
+public struct Wormfs_Leases: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var serials: [UInt64] = []
+
+  /// In a request: the last serial that the client has used.
+  public var last: UInt64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.Leases", [
+    .packed(1, .uint64, MemoryLayout<Self>.offset(of: \.serials)),
+    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.last)),
   ])
 }
 
@@ -2582,7 +2694,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      Cv5nChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CohsChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIs8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2634,132 +2746,139 @@ public enum Wormfs_WormFSService {
       dGF0RnNSZXNwb25zZRIWCgZibG9ja3MYASABKARSBmJsb2NrcxIUCgViZnJlZRgCIAEoBFIFYmZyZWUSFgoGYmF2YWlsGAMgASgE\
       UgZiYXZhaWwSFAoFZmlsZXMYBCABKARSBWZpbGVzEhQKBWZmcmVlGAUgASgEUgVmZnJlZRIUCgVic2l6ZRgGIAEoDVIFYnNpemUS\
       GAoHbmFtZW1heBgHIAEoDVIHbmFtZW1heBIfCgt0b3RhbF9ieXRlcxgIIAEoBFIKdG90YWxCeXRlcxIdCgpmcmVlX2J5dGVzGAkg\
-      ASgEUglmcmVlQnl0ZXMirQIKDUNyZWF0ZVJlcXVlc3QSFgoGcGFyZW50GAEgASgEUgZwYXJlbnQSEgoEbmFtZRgCIAEoDFIEbmFt\
+      ASgEUglmcmVlQnl0ZXMirwMKDUNyZWF0ZVJlcXVlc3QSFgoGcGFyZW50GAEgASgEUgZwYXJlbnQSEgoEbmFtZRgCIAEoDFIEbmFt\
       ZRISCgRtb2RlGAMgASgNUgRtb2RlEh0KCm9wZW5fZmxhZ3MYBCABKA1SCW9wZW5GbGFncxIVCgN1aWQYBSABKA1IAFIDdWlkiAEB\
       EhUKA2dpZBgGIAEoDUgBUgNnaWSIAQESHAoJZXhjbHVzaXZlGAcgASgIUglleGNsdXNpdmUSHwoLbWFza2VkX2JpdHMYCCABKA1S\
-      Cm1hc2tlZEJpdHMSGAoHcmVxdWVzdBgOIAEoBFIHcmVxdWVzdBImCgZjYWxsZXIYDyABKAsyDi53b3JtZnMuQ2FsbGVyUgZjYWxs\
-      ZXJCBgoEX3VpZEIGCgRfZ2lkInAKDkNyZWF0ZVJlc3BvbnNlEiAKBGF0dHIYASABKAsyDC53b3JtZnMuQXR0clIEYXR0chIWCgZo\
-      YW5kbGUYAiABKAxSBmhhbmRsZRIkCgRsb2NrGAMgASgLMhAud29ybWZzLkxvY2tJbmZvUgRsb2NrIt0BCgtPcGVuUmVxdWVzdBId\
-      CgNyZWYYASABKAsyCy53b3JtZnMuUmVmUgNyZWYSHQoKb3Blbl9mbGFncxgCIAEoDVIJb3BlbkZsYWdzEhQKBW93bmVyGAMgASgJ\
-      UgVvd25lchIYCgdyZW9wZW5zGAQgASgIUgdyZW9wZW5zEh4KCnByZWZldGNoZXMYBSABKAhSCnByZWZldGNoZXMSGAoHcmVxdWVz\
-      dBgOIAEoBFIHcmVxdWVzdBImCgZjYWxsZXIYDyABKAsyDi53b3JtZnMuQ2FsbGVyUgZjYWxsZXIiiAEKDE9wZW5SZXNwb25zZRIW\
-      CgZoYW5kbGUYASABKAxSBmhhbmRsZRIgCgRhdHRyGAIgASgLMgwud29ybWZzLkF0dHJSBGF0dHISJAoEbG9jaxgDIAEoCzIQLndv\
-      cm1mcy5Mb2NrSW5mb1IEbG9jaxIYCgdjb250ZW50GAQgASgMUgdjb250ZW50IlUKC1JlYWRSZXF1ZXN0EhYKBmhhbmRsZRgBIAEo\
-      DFIGaGFuZGxlEhYKBm9mZnNldBgCIAEoBFIGb2Zmc2V0EhYKBmxlbmd0aBgDIAEoDVIGbGVuZ3RoIkwKDFJlYWRSZXNwb25zZRIW\
-      CgZvZmZzZXQYASABKARSBm9mZnNldBISCgRkYXRhGAIgASgMUgRkYXRhEhAKA2VvZhgDIAEoCFIDZW9mIsMBCg5Mb2NhdGVSZXNw\
-      b25zZRI3CgdleHRlbnRzGAEgAygLMh0ud29ybWZzLkxvY2F0ZVJlc3BvbnNlLkV4dGVudFIHZXh0ZW50cxISCgRzaXplGAIgASgE\
-      UgRzaXplGmQKBkV4dGVudBIWCgZvZmZzZXQYASABKARSBm9mZnNldBIWCgZsZW5ndGgYAiABKA1SBmxlbmd0aBISCgRub2RlGAMg\
-      ASgJUgRub2RlEhYKBnRpY2tldBgEIAEoDFIGdGlja2V0IlgKDkNvbnRlbnRSZXF1ZXN0EhYKBnRpY2tldBgBIAEoDFIGdGlja2V0\
-      EhYKBm9mZnNldBgCIAEoDVIGb2Zmc2V0EhYKBmxlbmd0aBgDIAEoDVIGbGVuZ3RoIs0BCgxXcml0ZVJlcXVlc3QSFgoGaGFuZGxl\
-      GAEgASgMUgZoYW5kbGUSFgoGb2Zmc2V0GAIgASgEUgZvZmZzZXQSLwoTZXhwZWN0ZWRfZ2VuZXJhdGlvbhgDIAEoBFISZXhwZWN0\
-      ZWRHZW5lcmF0aW9uEhIKBGRhdGEYBCABKAxSBGRhdGESFAoFYnJpZWYYBSABKAhSBWJyaWVmEhgKB2RlcG9zaXQYCSABKAxSB2Rl\
-      cG9zaXQSGAoHcmVxdWVzdBgOIAEoBFIHcmVxdWVzdCJjCg1Xcml0ZVJlc3BvbnNlEhgKB3dyaXR0ZW4YASABKARSB3dyaXR0ZW4S\
-      IAoEYXR0chgCIAEoCzIMLndvcm1mcy5BdHRyUgRhdHRyEhYKBm9mZnNldBgDIAEoBFIGb2Zmc2V0IqEBChBGYWxsb2NhdGVSZXF1\
-      ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZhISCgRzaXplGAIgASgEUgRzaXplEhIKBG1vZGUYAyABKA1SBG1vZGUS\
-      FgoGb2Zmc2V0GAQgASgEUgZvZmZzZXQSFAoFYnJpZWYYBSABKAhSBWJyaWVmEhgKB3JlcXVlc3QYDiABKARSB3JlcXVlc3QiagoM\
-      U2hhcmVSZXF1ZXN0EhYKBmhhbmRsZRgBIAEoDFIGaGFuZGxlEhYKBnNvdXJjZRgCIAEoDFIGc291cmNlEhYKBm9mZnNldBgDIAEo\
-      BFIGb2Zmc2V0EhIKBHNpemUYBCABKARSBHNpemUiRQoNU2hhcmVSZXNwb25zZRISCgRzaXplGAEgASgEUgRzaXplEiAKBGF0dHIY\
-      AiABKAsyDC53b3JtZnMuQXR0clIEYXR0ciLBAQoNSGFuZGxlUmVxdWVzdBIWCgZoYW5kbGUYASABKAxSBmhhbmRsZRIaCghkYXRh\
-      c3luYxgCIAEoCFIIZGF0YXN5bmMSEAoDaW5vGAMgASgEUgNpbm8SFAoFYnJpZWYYBSABKAhSBWJyaWVmEi4KBmNoYW5nZRgGIAEo\
-      CzIWLndvcm1mcy5TZXRBdHRyUmVxdWVzdFIGY2hhbmdlEiQKBmJlZm9yZRgHIAEoCzIMLndvcm1mcy5BdHRyUgZiZWZvcmUilQEK\
-      DVN0cmlwZVJlcXVlc3QSFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEiEKDHN0cmlwZV9pbmRleBgCIAEoBFILc3RyaXBlSW5kZXgS\
-      HgoKZ2VuZXJhdGlvbhgDIAEoBFIKZ2VuZXJhdGlvbhISCgRkYXRhGAQgASgMUgRkYXRhEhQKBWNyYzMyGAUgASgHUgVjcmMzMiKe\
-      AQoOU3RyaXBlUmVzcG9uc2USIQoMc3RyaXBlX2luZGV4GAEgASgEUgtzdHJpcGVJbmRleBIeCgpnZW5lcmF0aW9uGAIgASgEUgpn\
-      ZW5lcmF0aW9uEhIKBGRhdGEYAyABKAxSBGRhdGESFAoFY3JjMzIYBCABKAdSBWNyYzMyEh8KC3N0cmlwZV9zaXplGAUgASgEUgpz\
-      dHJpcGVTaXplIsMCCghMb2NrSW5mbxIXCgdsb2NrX2lkGAEgASgMUgZsb2NrSWQSKQoEbW9kZRgCIAEoDjIVLndvcm1mcy5Mb2Nr\
-      SW5mby5Nb2RlUgRtb2RlEhQKBXN0YXJ0GAMgASgEUgVzdGFydBIQCgNlbmQYBCABKARSA2VuZBIUCgVvd25lchgFIAEoCVIFb3du\
-      ZXISFQoGdHRsX21zGAYgASgNUgV0dGxNcxIUCgVlcG9jaBgHIAEoBFIFZXBvY2gSIQoMb3duZXJfbnVtYmVyGAggASgEUgtvd25l\
-      ck51bWJlchIdCgp3aG9sZV9maWxlGAkgASgIUgl3aG9sZUZpbGUSGAoHcHJvY2VzcxgKIAEoDVIHcHJvY2VzcyIsCgRNb2RlEg8K\
-      C1VOU1BFQ0lGSUVEEAASCAoEUkVBRBABEgkKBVdSSVRFEAIihQEKC0xvY2tSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5S\
-      ZWZSA3JlZhIkCgRsb2NrGAIgASgLMhAud29ybWZzLkxvY2tJbmZvUgRsb2NrEhcKB3dhaXRfbXMYAyABKA1SBndhaXRNcxIYCgdy\
-      ZWNsYWltGAQgASgIUgdyZWNsYWltInoKDExvY2tSZXNwb25zZRIkCgRsb2NrGAEgASgLMhAud29ybWZzLkxvY2tJbmZvUgRsb2Nr\
-      EhgKB2dyYW50ZWQYAiABKAhSB2dyYW50ZWQSKgoHYmxvY2tlchgDIAEoCzIQLndvcm1mcy5Mb2NrSW5mb1IHYmxvY2tlciJIChJP\
-      cGVuU2Vzc2lvblJlcXVlc3QSGgoIcHJldmlvdXMYASABKAlSCHByZXZpb3VzEhYKBmNsaWVudBgCIAEoCVIGY2xpZW50Is0CChNP\
-      cGVuU2Vzc2lvblJlc3BvbnNlEhgKB3Nlc3Npb24YASABKAlSB3Nlc3Npb24SFQoGdHRsX21zGAIgASgNUgV0dGxNcxIUCgVlcG9j\
-      aBgDIAEoBFIFZXBvY2gSIgoEdXNlchgFIAEoCzIOLndvcm1mcy5DYWxsZXJSBHVzZXISEgoEcm9sZRgGIAEoCVIEcm9sZRIcCglu\
-      YW1lc3BhY2UYByABKAxSCW5hbWVzcGFjZRIeCgNub3cYCCABKAsyDC53b3JtZnMuVGltZVIDbm93EhcKB2Jvb3RfaWQYCSABKAlS\
-      BmJvb3RJZBISCgRtYXJrGAogASgJUgRtYXJrEiEKDGRpcmVjdF9yZWFkcxgLIAEoCFILZGlyZWN0UmVhZHMSKQoQcmVjb3Jkc19y\
-      ZXF1ZXN0cxgMIAEoCFIPcmVjb3Jkc1JlcXVlc3RzIiYKEENoZWNrTWFya1JlcXVlc3QSEgoEbWFyaxgBIAEoCVIEbWFyayIyChFD\
-      aGVja01hcmtSZXNwb25zZRIdCgppc19kdXJhYmxlGAEgASgIUglpc0R1cmFibGUiegoTQ2hlY2tSZXF1ZXN0UmVxdWVzdBIcCglu\
-      YW1lc3BhY2UYASABKAxSCW5hbWVzcGFjZRIYCgdyZXF1ZXN0GAIgASgEUgdyZXF1ZXN0EisKCnNlbnRfYWZ0ZXIYAyABKAsyDC53\
-      b3JtZnMuVGltZVIJc2VudEFmdGVyIqABChRDaGVja1JlcXVlc3RSZXNwb25zZRI+CgdvdXRjb21lGAEgASgOMiQud29ybWZzLkNo\
-      ZWNrUmVxdWVzdFJlc3BvbnNlLk91dGNvbWVSB291dGNvbWUSEAoDaW5vGAIgASgEUgNpbm8iNgoHT3V0Y29tZRILCgdVTktOT1dO\
-      EAASDAoIRVhFQ1VURUQQARIQCgxOT1RfRVhFQ1VURUQQAiJfChBMaXN0RmlsZXNSZXF1ZXN0EhYKBnByZWZpeBgBIAEoCVIGcHJl\
-      Zml4EhYKBmN1cnNvchgCIAEoDFIGY3Vyc29yEhsKCXBhZ2Vfc2l6ZRgDIAEoDVIIcGFnZVNpemUi0wEKCEZpbGVJbmZvEhcKB2Zp\
-      bGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJUgRwYXRoEhIKBHNpemUYAyABKARSBHNpemUSIQoMc3RyaXBlX2NvdW50\
-      GAQgASgEUgtzdHJpcGVDb3VudBIfCgtjaHVua19jb3VudBgFIAEoBFIKY2h1bmtDb3VudBImCgdjcmVhdGVkGAYgASgLMgwud29y\
-      bWZzLlRpbWVSB2NyZWF0ZWQSGgoIY2hlY2tzdW0YByABKAdSCGNoZWNrc3VtIm4KEUxpc3RGaWxlc1Jlc3BvbnNlEiYKBWZpbGVz\
-      GAEgAygLMhAud29ybWZzLkZpbGVJbmZvUgVmaWxlcxIfCgtuZXh0X2N1cnNvchgCIAEoDFIKbmV4dEN1cnNvchIQCgNlbmQYAyAB\
-      KAhSA2VuZCLOAgoQU3RvcmVGaWxlUmVxdWVzdBISCgRwYXRoGAEgASgJUgRwYXRoEhIKBG1vZGUYAiABKA1SBG1vZGUSJgoGcG9s\
-      aWN5GAMgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5EhIKBGRhdGEYBCABKAxSBGRhdGESHAoJZXhjbHVzaXZlGAUgASgIUgll\
-      eGNsdXNpdmUSFwoHZmlsZV9pZBgGIAEoDFIGZmlsZUlkEiIKBW10aW1lGAcgASgLMgwud29ybWZzLlRpbWVSBW10aW1lEhcKBHNp\
-      emUYCCABKARIAFIEc2l6ZYgBARIZCgVjcmMzMhgJIAEoB0gBUgVjcmMzMogBARIkCgtzb3VyY2VfbW9kZRgKIAEoDUgCUgpzb3Vy\
-      Y2VNb2RliAEBQgcKBV9zaXplQggKBl9jcmMzMkIOCgxfc291cmNlX21vZGUiVgoRU3RvcmVGaWxlUmVzcG9uc2USFwoHZmlsZV9p\
-      ZBgBIAEoDFIGZmlsZUlkEhIKBHNpemUYAiABKARSBHNpemUSFAoFY3JjMzIYAyABKAdSBWNyYzMyIjQKE1JldHJpZXZlRmlsZVJl\
-      cXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIioKFFJldHJpZXZlRmlsZVJlc3BvbnNlEhIKBGRhdGEYASABKAxS\
-      BGRhdGEiMgoRRGVsZXRlRmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIl0KFFN0b3JhZ2VQb2xpY3lS\
-      ZXF1ZXN0Eh0KCnNjb3BlX3BhdGgYASABKAlSCXNjb3BlUGF0aBImCgZwb2xpY3kYAiABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xp\
-      Y3kiPwoVU3RvcmFnZVBvbGljeVJlc3BvbnNlEiYKBnBvbGljeRgBIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSIsChFOb2Rl\
-      SGVhbHRoUmVxdWVzdBIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQiuQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlz\
-      a0lkEhIKBHBhdGgYAiABKAlSBHBhdGgSHwoLdG90YWxfYnl0ZXMYAyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEo\
-      BFIJZnJlZUJ5dGVzEhQKBXN0YXRlGAUgASgJUgVzdGF0ZRIUCgVlcnJvchgGIAEoCVIFZXJyb3ISEgoEbmFtZRgHIAEoCVIEbmFt\
-      ZSL7AQoKTm9kZVN0YXR1cxIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSFwoHcGVlcl9pZBgCIAEoCVIGcGVlcklkEhQKBXN0YXRl\
-      GAMgASgJUgVzdGF0ZRIpCglsYXN0X3NlZW4YBCABKAsyDC53b3JtZnMuVGltZVIIbGFzdFNlZW4SFQoGcnR0X21zGAUgASgNUgVy\
-      dHRNcxIfCgthcHBsaWVkX3NlcRgGIAEoBFIKYXBwbGllZFNlcRIoCgVkaXNrcxgHIAMoCzISLndvcm1mcy5EaXNrU3RhdHVzUgVk\
-      aXNrcxIYCgd2ZXJzaW9uGAggASgJUgd2ZXJzaW9uIp4EChVDbHVzdGVyU3RhdHVzUmVzcG9uc2USEgoEdGVybRgBIAEoBFIEdGVy\
-      bRIWCgZtYXN0ZXIYAiABKAlSBm1hc3RlchIoCgVub2RlcxgDIAMoCzISLndvcm1mcy5Ob2RlU3RhdHVzUgVub2RlcxIpChBkZWdy\
-      YWRlZF9zdHJpcGVzGAQgASgEUg9kZWdyYWRlZFN0cmlwZXMSIQoMbG9zdF9zdHJpcGVzGAUgASgEUgtsb3N0U3RyaXBlcxIlCg5y\
-      ZXBhaXJfYmFja2xvZxgGIAEoBFINcmVwYWlyQmFja2xvZxJICgpyZWR1bmRhbmN5GAcgAygLMigud29ybWZzLkNsdXN0ZXJTdGF0\
-      dXNSZXNwb25zZS5SZWR1bmRhbmN5UgpyZWR1bmRhbmN5EiUKDm5hcnJvd19zdHJpcGVzGAggASgEUg1uYXJyb3dTdHJpcGVzEhoK\
-      CGFjdGl2aXR5GAkgASgJUghhY3Rpdml0eRIpChBleGFtaW5lZF9zdHJpcGVzGAogASgEUg9leGFtaW5lZFN0cmlwZXMSIwoNdG90\
-      YWxfc3RyaXBlcxgLIAEoBFIMdG90YWxTdHJpcGVzGl0KClJlZHVuZGFuY3kSHwoLc3BhcmVfZGlza3MYASABKA1SCnNwYXJlRGlz\
-      a3MSGAoHc3RyaXBlcxgCIAEoBFIHc3RyaXBlcxIUCgVieXRlcxgDIAEoBFIFYnl0ZXMiiAEKEUxpc3ROb2Rlc1Jlc3BvbnNlEjQK\
-      BW5vZGVzGAEgAygLMh4ud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlLk5vZGVSBW5vZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgBIAEo\
-      CVIGbm9kZUlkEhwKCWFkZHJlc3NlcxgCIAMoCVIJYWRkcmVzc2VzIqIBChNIZWFsdGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1cxgB\
-      IAEoDjIiLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlLlN0YXR1c1IGc3RhdHVzEhoKCHByb2JsZW1zGAIgAygJUghwcm9ibGVt\
-      cyIzCgZTdGF0dXMSCwoHVU5LTk9XThAAEgsKB1NFUlZJTkcQARIPCgtOT1RfU0VSVklORxACIt4BCglNZXRhRXZlbnQSEAoDc2Vx\
-      GAEgASgEUgNzZXESKgoEa2luZBgCIAEoDjIWLndvcm1mcy5NZXRhRXZlbnQuS2luZFIEa2luZBIQCgNpbm8YAyABKARSA2lubxIW\
-      CgZwYXJlbnQYBCABKARSBnBhcmVudBIeCgpnZW5lcmF0aW9uGAUgASgEUgpnZW5lcmF0aW9uEhIKBG5hbWUYBiABKAxSBG5hbWUi\
-      NQoES2luZBIPCgtVTlNQRUNJRklFRBAAEgkKBUlOT0RFEAESCAoETkFNRRACEgcKA0FMTBADMtIWCg1Xb3JtRlNTZXJ2aWNlEjUK\
-      Bkxvb2t1cBIVLndvcm1mcy5Mb29rdXBSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI3CgdHZXRBdHRyEhYud29ybWZzLkdl\
-      dEF0dHJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI3CgdTZXRBdHRyEhYud29ybWZzLlNldEF0dHJSZXF1ZXN0GhQud29y\
-      bWZzLkF0dHJSZXNwb25zZRI5CghUcnVuY2F0ZRIXLndvcm1mcy5UcnVuY2F0ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNl\
-      EjMKBU1rZGlyEhQud29ybWZzLk1rZGlyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USLQoFUm1kaXISFS53b3JtZnMuVW5s\
-      aW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIuCgZVbmxpbmsSFS53b3JtZnMuVW5saW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIu\
-      CgZSZW5hbWUSFS53b3JtZnMuUmVuYW1lUmVxdWVzdBoNLndvcm1mcy5FbXB0eRI3CgdTeW1saW5rEhYud29ybWZzLlN5bWxpbmtS\
-      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CghSZWFkTGluaxIXLndvcm1mcy5SZWFkTGlua1JlcXVlc3QaGC53b3JtZnMu\
-      UmVhZExpbmtSZXNwb25zZRIxCgRMaW5rEhMud29ybWZzLkxpbmtSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa25v\
-      ZBIULndvcm1mcy5Na25vZFJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjwKB1JlYWREaXISFi53b3JtZnMuUmVhZERpclJl\
-      cXVlc3QaFy53b3JtZnMuUmVhZERpclJlc3BvbnNlMAESOgoIR2V0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghgud29ybWZz\
-      LkdldFhhdHRyUmVzcG9uc2USLwoIU2V0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjwKCUxpc3RY\
-      YXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGS53b3JtZnMuTGlzdFhhdHRyUmVzcG9uc2USMgoLUmVtb3ZlWGF0dHISFC53b3Jt\
-      ZnMuWGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei8KBlN0YXRGcxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5TdGF0RnNSZXNw\
-      b25zZRI3CgZDcmVhdGUSFS53b3JtZnMuQ3JlYXRlUmVxdWVzdBoWLndvcm1mcy5DcmVhdGVSZXNwb25zZRIxCgRPcGVuEhMud29y\
-      bWZzLk9wZW5SZXF1ZXN0GhQud29ybWZzLk9wZW5SZXNwb25zZRIzCgRSZWFkEhMud29ybWZzLlJlYWRSZXF1ZXN0GhQud29ybWZz\
-      LlJlYWRSZXNwb25zZTABEjUKBkxvY2F0ZRITLndvcm1mcy5SZWFkUmVxdWVzdBoWLndvcm1mcy5Mb2NhdGVSZXNwb25zZRI2CgVX\
-      cml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3QaFS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5G\
-      YWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVTaGFyZRIULndvcm1mcy5TaGFyZVJlcXVlc3QaFS53b3Jt\
-      ZnMuU2hhcmVSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVG\
-      c3luYxIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRs\
-      ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1m\
-      cy5TdHJpcGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVz\
-      cG9uc2UoARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdM\
-      b2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2Nr\
-      UmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9j\
-      a1Jlc3BvbnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJl\
-      c3BvbnNlEiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJACglDaGVja01hcmsSGC53b3JtZnMu\
-      Q2hlY2tNYXJrUmVxdWVzdBoZLndvcm1mcy5DaGVja01hcmtSZXNwb25zZRJJCgxDaGVja1JlcXVlc3QSGy53b3JtZnMuQ2hlY2tS\
-      ZXF1ZXN0UmVxdWVzdBocLndvcm1mcy5DaGVja1JlcXVlc3RSZXNwb25zZRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVz\
-      UmVxdWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEkIKCVN0b3JlRmlsZRIYLndvcm1mcy5TdG9yZUZpbGVSZXF1ZXN0\
-      Ghkud29ybWZzLlN0b3JlRmlsZVJlc3BvbnNlKAESSwoMUmV0cmlldmVGaWxlEhsud29ybWZzLlJldHJpZXZlRmlsZVJlcXVlc3Qa\
-      HC53b3JtZnMuUmV0cmlldmVGaWxlUmVzcG9uc2UwARI2CgpEZWxldGVGaWxlEhkud29ybWZzLkRlbGV0ZUZpbGVSZXF1ZXN0Gg0u\
-      d29ybWZzLkVtcHR5Ek8KEFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3Rv\
-      cmFnZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3Jt\
-      ZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMuQ2x1c3Rl\
-      clN0YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMuQ2x1c3Rl\
-      clN0YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZRI5CgtI\
-      ZWFsdGhDaGVjaxINLndvcm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRzEg0ud29y\
-      bWZzLkVtcHR5GhEud29ybWZzLk1ldGFFdmVudDABYgZwcm90bzM=
+      Cm1hc2tlZEJpdHMSEAoDaW5vGAkgASgEUgNpbm8SJAoGY3J0aW1lGAogASgLMgwud29ybWZzLlRpbWVSBmNydGltZRIuCgZjaGFu\
+      Z2UYCyABKAsyFi53b3JtZnMuU2V0QXR0clJlcXVlc3RSBmNoYW5nZRIYCgdjb250ZW50GAwgASgMUgdjb250ZW50EhgKB3JlcXVl\
+      c3QYDiABKARSB3JlcXVlc3QSJgoGY2FsbGVyGA8gASgLMg4ud29ybWZzLkNhbGxlclIGY2FsbGVyQgYKBF91aWRCBgoEX2dpZCJw\
+      Cg5DcmVhdGVSZXNwb25zZRIgCgRhdHRyGAEgASgLMgwud29ybWZzLkF0dHJSBGF0dHISFgoGaGFuZGxlGAIgASgMUgZoYW5kbGUS\
+      JAoEbG9jaxgDIAEoCzIQLndvcm1mcy5Mb2NrSW5mb1IEbG9jayLdAQoLT3BlblJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZz\
+      LlJlZlIDcmVmEh0KCm9wZW5fZmxhZ3MYAiABKA1SCW9wZW5GbGFncxIUCgVvd25lchgDIAEoCVIFb3duZXISGAoHcmVvcGVucxgE\
+      IAEoCFIHcmVvcGVucxIeCgpwcmVmZXRjaGVzGAUgASgIUgpwcmVmZXRjaGVzEhgKB3JlcXVlc3QYDiABKARSB3JlcXVlc3QSJgoG\
+      Y2FsbGVyGA8gASgLMg4ud29ybWZzLkNhbGxlclIGY2FsbGVyIogBCgxPcGVuUmVzcG9uc2USFgoGaGFuZGxlGAEgASgMUgZoYW5k\
+      bGUSIAoEYXR0chgCIAEoCzIMLndvcm1mcy5BdHRyUgRhdHRyEiQKBGxvY2sYAyABKAsyEC53b3JtZnMuTG9ja0luZm9SBGxvY2sS\
+      GAoHY29udGVudBgEIAEoDFIHY29udGVudCJVCgtSZWFkUmVxdWVzdBIWCgZoYW5kbGUYASABKAxSBmhhbmRsZRIWCgZvZmZzZXQY\
+      AiABKARSBm9mZnNldBIWCgZsZW5ndGgYAyABKA1SBmxlbmd0aCJMCgxSZWFkUmVzcG9uc2USFgoGb2Zmc2V0GAEgASgEUgZvZmZz\
+      ZXQSEgoEZGF0YRgCIAEoDFIEZGF0YRIQCgNlb2YYAyABKAhSA2VvZiLDAQoOTG9jYXRlUmVzcG9uc2USNwoHZXh0ZW50cxgBIAMo\
+      CzIdLndvcm1mcy5Mb2NhdGVSZXNwb25zZS5FeHRlbnRSB2V4dGVudHMSEgoEc2l6ZRgCIAEoBFIEc2l6ZRpkCgZFeHRlbnQSFgoG\
+      b2Zmc2V0GAEgASgEUgZvZmZzZXQSFgoGbGVuZ3RoGAIgASgNUgZsZW5ndGgSEgoEbm9kZRgDIAEoCVIEbm9kZRIWCgZ0aWNrZXQY\
+      BCABKAxSBnRpY2tldCJYCg5Db250ZW50UmVxdWVzdBIWCgZ0aWNrZXQYASABKAxSBnRpY2tldBIWCgZvZmZzZXQYAiABKA1SBm9m\
+      ZnNldBIWCgZsZW5ndGgYAyABKA1SBmxlbmd0aCLNAQoMV3JpdGVSZXF1ZXN0EhYKBmhhbmRsZRgBIAEoDFIGaGFuZGxlEhYKBm9m\
+      ZnNldBgCIAEoBFIGb2Zmc2V0Ei8KE2V4cGVjdGVkX2dlbmVyYXRpb24YAyABKARSEmV4cGVjdGVkR2VuZXJhdGlvbhISCgRkYXRh\
+      GAQgASgMUgRkYXRhEhQKBWJyaWVmGAUgASgIUgVicmllZhIYCgdkZXBvc2l0GAkgASgMUgdkZXBvc2l0EhgKB3JlcXVlc3QYDiAB\
+      KARSB3JlcXVlc3QiYwoNV3JpdGVSZXNwb25zZRIYCgd3cml0dGVuGAEgASgEUgd3cml0dGVuEiAKBGF0dHIYAiABKAsyDC53b3Jt\
+      ZnMuQXR0clIEYXR0chIWCgZvZmZzZXQYAyABKARSBm9mZnNldCKhAQoQRmFsbG9jYXRlUmVxdWVzdBIdCgNyZWYYASABKAsyCy53\
+      b3JtZnMuUmVmUgNyZWYSEgoEc2l6ZRgCIAEoBFIEc2l6ZRISCgRtb2RlGAMgASgNUgRtb2RlEhYKBm9mZnNldBgEIAEoBFIGb2Zm\
+      c2V0EhQKBWJyaWVmGAUgASgIUgVicmllZhIYCgdyZXF1ZXN0GA4gASgEUgdyZXF1ZXN0ImoKDFNoYXJlUmVxdWVzdBIWCgZoYW5k\
+      bGUYASABKAxSBmhhbmRsZRIWCgZzb3VyY2UYAiABKAxSBnNvdXJjZRIWCgZvZmZzZXQYAyABKARSBm9mZnNldBISCgRzaXplGAQg\
+      ASgEUgRzaXplIkUKDVNoYXJlUmVzcG9uc2USEgoEc2l6ZRgBIAEoBFIEc2l6ZRIgCgRhdHRyGAIgASgLMgwud29ybWZzLkF0dHJS\
+      BGF0dHIiawoNSGFuZGxlUmVxdWVzdBIWCgZoYW5kbGUYASABKAxSBmhhbmRsZRIaCghkYXRhc3luYxgCIAEoCFIIZGF0YXN5bmMS\
+      EAoDaW5vGAMgASgEUgNpbm8SFAoFYnJpZWYYBSABKAhSBWJyaWVmInYKDExlYXNlUmVxdWVzdBIQCgNpbm8YASABKARSA2lubxIW\
+      CgZzZXJpYWwYAiABKARSBnNlcmlhbBIUCgVibG9jaxgDIAEoBFIFYmxvY2sSJgoGY2FsbGVyGA8gASgLMg4ud29ybWZzLkNhbGxl\
+      clIGY2FsbGVyIr8BCg1MZWFzZVJlc3BvbnNlEiAKBGF0dHIYASABKAsyDC53b3JtZnMuQXR0clIEYXR0chIUCgVuYW1lcxgCIAMo\
+      DFIFbmFtZXMSGgoIY29tcGxldGUYAyABKAhSCGNvbXBsZXRlEhQKBWJsb2NrGAQgASgEUgVibG9jaxIeCgNub3cYBSABKAsyDC53\
+      b3JtZnMuVGltZVIDbm93EiQKBW93bmVyGAYgASgLMg4ud29ybWZzLkNhbGxlclIFb3duZXIiNgoGTGVhc2VzEhgKB3NlcmlhbHMY\
+      ASADKARSB3NlcmlhbHMSEgoEbGFzdBgCIAEoBFIEbGFzdCKVAQoNU3RyaXBlUmVxdWVzdBIXCgdmaWxlX2lkGAEgASgMUgZmaWxl\
+      SWQSIQoMc3RyaXBlX2luZGV4GAIgASgEUgtzdHJpcGVJbmRleBIeCgpnZW5lcmF0aW9uGAMgASgEUgpnZW5lcmF0aW9uEhIKBGRh\
+      dGEYBCABKAxSBGRhdGESFAoFY3JjMzIYBSABKAdSBWNyYzMyIp4BCg5TdHJpcGVSZXNwb25zZRIhCgxzdHJpcGVfaW5kZXgYASAB\
+      KARSC3N0cmlwZUluZGV4Eh4KCmdlbmVyYXRpb24YAiABKARSCmdlbmVyYXRpb24SEgoEZGF0YRgDIAEoDFIEZGF0YRIUCgVjcmMz\
+      MhgEIAEoB1IFY3JjMzISHwoLc3RyaXBlX3NpemUYBSABKARSCnN0cmlwZVNpemUiwwIKCExvY2tJbmZvEhcKB2xvY2tfaWQYASAB\
+      KAxSBmxvY2tJZBIpCgRtb2RlGAIgASgOMhUud29ybWZzLkxvY2tJbmZvLk1vZGVSBG1vZGUSFAoFc3RhcnQYAyABKARSBXN0YXJ0\
+      EhAKA2VuZBgEIAEoBFIDZW5kEhQKBW93bmVyGAUgASgJUgVvd25lchIVCgZ0dGxfbXMYBiABKA1SBXR0bE1zEhQKBWVwb2NoGAcg\
+      ASgEUgVlcG9jaBIhCgxvd25lcl9udW1iZXIYCCABKARSC293bmVyTnVtYmVyEh0KCndob2xlX2ZpbGUYCSABKAhSCXdob2xlRmls\
+      ZRIYCgdwcm9jZXNzGAogASgNUgdwcm9jZXNzIiwKBE1vZGUSDwoLVU5TUEVDSUZJRUQQABIICgRSRUFEEAESCQoFV1JJVEUQAiKF\
+      AQoLTG9ja1JlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmEiQKBGxvY2sYAiABKAsyEC53b3JtZnMuTG9ja0lu\
+      Zm9SBGxvY2sSFwoHd2FpdF9tcxgDIAEoDVIGd2FpdE1zEhgKB3JlY2xhaW0YBCABKAhSB3JlY2xhaW0iegoMTG9ja1Jlc3BvbnNl\
+      EiQKBGxvY2sYASABKAsyEC53b3JtZnMuTG9ja0luZm9SBGxvY2sSGAoHZ3JhbnRlZBgCIAEoCFIHZ3JhbnRlZBIqCgdibG9ja2Vy\
+      GAMgASgLMhAud29ybWZzLkxvY2tJbmZvUgdibG9ja2VyIkgKEk9wZW5TZXNzaW9uUmVxdWVzdBIaCghwcmV2aW91cxgBIAEoCVII\
+      cHJldmlvdXMSFgoGY2xpZW50GAIgASgJUgZjbGllbnQizQIKE09wZW5TZXNzaW9uUmVzcG9uc2USGAoHc2Vzc2lvbhgBIAEoCVIH\
+      c2Vzc2lvbhIVCgZ0dGxfbXMYAiABKA1SBXR0bE1zEhQKBWVwb2NoGAMgASgEUgVlcG9jaBIiCgR1c2VyGAUgASgLMg4ud29ybWZz\
+      LkNhbGxlclIEdXNlchISCgRyb2xlGAYgASgJUgRyb2xlEhwKCW5hbWVzcGFjZRgHIAEoDFIJbmFtZXNwYWNlEh4KA25vdxgIIAEo\
+      CzIMLndvcm1mcy5UaW1lUgNub3cSFwoHYm9vdF9pZBgJIAEoCVIGYm9vdElkEhIKBG1hcmsYCiABKAlSBG1hcmsSIQoMZGlyZWN0\
+      X3JlYWRzGAsgASgIUgtkaXJlY3RSZWFkcxIpChByZWNvcmRzX3JlcXVlc3RzGAwgASgIUg9yZWNvcmRzUmVxdWVzdHMiJgoQQ2hl\
+      Y2tNYXJrUmVxdWVzdBISCgRtYXJrGAEgASgJUgRtYXJrIjIKEUNoZWNrTWFya1Jlc3BvbnNlEh0KCmlzX2R1cmFibGUYASABKAhS\
+      CWlzRHVyYWJsZSJ6ChNDaGVja1JlcXVlc3RSZXF1ZXN0EhwKCW5hbWVzcGFjZRgBIAEoDFIJbmFtZXNwYWNlEhgKB3JlcXVlc3QY\
+      AiABKARSB3JlcXVlc3QSKwoKc2VudF9hZnRlchgDIAEoCzIMLndvcm1mcy5UaW1lUglzZW50QWZ0ZXIioAEKFENoZWNrUmVxdWVz\
+      dFJlc3BvbnNlEj4KB291dGNvbWUYASABKA4yJC53b3JtZnMuQ2hlY2tSZXF1ZXN0UmVzcG9uc2UuT3V0Y29tZVIHb3V0Y29tZRIQ\
+      CgNpbm8YAiABKARSA2lubyI2CgdPdXRjb21lEgsKB1VOS05PV04QABIMCghFWEVDVVRFRBABEhAKDE5PVF9FWEVDVVRFRBACIl8K\
+      EExpc3RGaWxlc1JlcXVlc3QSFgoGcHJlZml4GAEgASgJUgZwcmVmaXgSFgoGY3Vyc29yGAIgASgMUgZjdXJzb3ISGwoJcGFnZV9z\
+      aXplGAMgASgNUghwYWdlU2l6ZSLTAQoIRmlsZUluZm8SFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHBhdGgYAiABKAlSBHBh\
+      dGgSEgoEc2l6ZRgDIAEoBFIEc2l6ZRIhCgxzdHJpcGVfY291bnQYBCABKARSC3N0cmlwZUNvdW50Eh8KC2NodW5rX2NvdW50GAUg\
+      ASgEUgpjaHVua0NvdW50EiYKB2NyZWF0ZWQYBiABKAsyDC53b3JtZnMuVGltZVIHY3JlYXRlZBIaCghjaGVja3N1bRgHIAEoB1II\
+      Y2hlY2tzdW0ibgoRTGlzdEZpbGVzUmVzcG9uc2USJgoFZmlsZXMYASADKAsyEC53b3JtZnMuRmlsZUluZm9SBWZpbGVzEh8KC25l\
+      eHRfY3Vyc29yGAIgASgMUgpuZXh0Q3Vyc29yEhAKA2VuZBgDIAEoCFIDZW5kIs4CChBTdG9yZUZpbGVSZXF1ZXN0EhIKBHBhdGgY\
+      ASABKAlSBHBhdGgSEgoEbW9kZRgCIAEoDVIEbW9kZRImCgZwb2xpY3kYAyABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kSEgoE\
+      ZGF0YRgEIAEoDFIEZGF0YRIcCglleGNsdXNpdmUYBSABKAhSCWV4Y2x1c2l2ZRIXCgdmaWxlX2lkGAYgASgMUgZmaWxlSWQSIgoF\
+      bXRpbWUYByABKAsyDC53b3JtZnMuVGltZVIFbXRpbWUSFwoEc2l6ZRgIIAEoBEgAUgRzaXpliAEBEhkKBWNyYzMyGAkgASgHSAFS\
+      BWNyYzMyiAEBEiQKC3NvdXJjZV9tb2RlGAogASgNSAJSCnNvdXJjZU1vZGWIAQFCBwoFX3NpemVCCAoGX2NyYzMyQg4KDF9zb3Vy\
+      Y2VfbW9kZSJWChFTdG9yZUZpbGVSZXNwb25zZRIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEc2l6ZRgCIAEoBFIEc2l6ZRIU\
+      CgVjcmMzMhgDIAEoB1IFY3JjMzIiNAoTUmV0cmlldmVGaWxlUmVxdWVzdBIdCgNyZWYYASABKAsyCy53b3JtZnMuUmVmUgNyZWYi\
+      KgoUUmV0cmlldmVGaWxlUmVzcG9uc2USEgoEZGF0YRgBIAEoDFIEZGF0YSIyChFEZWxldGVGaWxlUmVxdWVzdBIdCgNyZWYYASAB\
+      KAsyCy53b3JtZnMuUmVmUgNyZWYiXQoUU3RvcmFnZVBvbGljeVJlcXVlc3QSHQoKc2NvcGVfcGF0aBgBIAEoCVIJc2NvcGVQYXRo\
+      EiYKBnBvbGljeRgCIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSI/ChVTdG9yYWdlUG9saWN5UmVzcG9uc2USJgoGcG9saWN5\
+      GAEgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5IiwKEU5vZGVIZWFsdGhSZXF1ZXN0EhcKB25vZGVfaWQYASABKAlSBm5vZGVJ\
+      ZCK5AQoKRGlza1N0YXR1cxIXCgdkaXNrX2lkGAEgASgJUgZkaXNrSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBIfCgt0b3RhbF9ieXRl\
+      cxgDIAEoBFIKdG90YWxCeXRlcxIdCgpmcmVlX2J5dGVzGAQgASgEUglmcmVlQnl0ZXMSFAoFc3RhdGUYBSABKAlSBXN0YXRlEhQK\
+      BWVycm9yGAYgASgJUgVlcnJvchISCgRuYW1lGAcgASgJUgRuYW1lIvsBCgpOb2RlU3RhdHVzEhcKB25vZGVfaWQYASABKAlSBm5v\
+      ZGVJZBIXCgdwZWVyX2lkGAIgASgJUgZwZWVySWQSFAoFc3RhdGUYAyABKAlSBXN0YXRlEikKCWxhc3Rfc2VlbhgEIAEoCzIMLndv\
+      cm1mcy5UaW1lUghsYXN0U2VlbhIVCgZydHRfbXMYBSABKA1SBXJ0dE1zEh8KC2FwcGxpZWRfc2VxGAYgASgEUgphcHBsaWVkU2Vx\
+      EigKBWRpc2tzGAcgAygLMhIud29ybWZzLkRpc2tTdGF0dXNSBWRpc2tzEhgKB3ZlcnNpb24YCCABKAlSB3ZlcnNpb24ingQKFUNs\
+      dXN0ZXJTdGF0dXNSZXNwb25zZRISCgR0ZXJtGAEgASgEUgR0ZXJtEhYKBm1hc3RlchgCIAEoCVIGbWFzdGVyEigKBW5vZGVzGAMg\
+      AygLMhIud29ybWZzLk5vZGVTdGF0dXNSBW5vZGVzEikKEGRlZ3JhZGVkX3N0cmlwZXMYBCABKARSD2RlZ3JhZGVkU3RyaXBlcxIh\
+      Cgxsb3N0X3N0cmlwZXMYBSABKARSC2xvc3RTdHJpcGVzEiUKDnJlcGFpcl9iYWNrbG9nGAYgASgEUg1yZXBhaXJCYWNrbG9nEkgK\
+      CnJlZHVuZGFuY3kYByADKAsyKC53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlLlJlZHVuZGFuY3lSCnJlZHVuZGFuY3kSJQoO\
+      bmFycm93X3N0cmlwZXMYCCABKARSDW5hcnJvd1N0cmlwZXMSGgoIYWN0aXZpdHkYCSABKAlSCGFjdGl2aXR5EikKEGV4YW1pbmVk\
+      X3N0cmlwZXMYCiABKARSD2V4YW1pbmVkU3RyaXBlcxIjCg10b3RhbF9zdHJpcGVzGAsgASgEUgx0b3RhbFN0cmlwZXMaXQoKUmVk\
+      dW5kYW5jeRIfCgtzcGFyZV9kaXNrcxgBIAEoDVIKc3BhcmVEaXNrcxIYCgdzdHJpcGVzGAIgASgEUgdzdHJpcGVzEhQKBWJ5dGVz\
+      GAMgASgEUgVieXRlcyKIAQoRTGlzdE5vZGVzUmVzcG9uc2USNAoFbm9kZXMYASADKAsyHi53b3JtZnMuTGlzdE5vZGVzUmVzcG9u\
+      c2UuTm9kZVIFbm9kZXMaPQoETm9kZRIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSHAoJYWRkcmVzc2VzGAIgAygJUglhZGRyZXNz\
+      ZXMiogEKE0hlYWx0aENoZWNrUmVzcG9uc2USOgoGc3RhdHVzGAEgASgOMiIud29ybWZzLkhlYWx0aENoZWNrUmVzcG9uc2UuU3Rh\
+      dHVzUgZzdGF0dXMSGgoIcHJvYmxlbXMYAiADKAlSCHByb2JsZW1zIjMKBlN0YXR1cxILCgdVTktOT1dOEAASCwoHU0VSVklORxAB\
+      Eg8KC05PVF9TRVJWSU5HEAIi3gEKCU1ldGFFdmVudBIQCgNzZXEYASABKARSA3NlcRIqCgRraW5kGAIgASgOMhYud29ybWZzLk1l\
+      dGFFdmVudC5LaW5kUgRraW5kEhAKA2lubxgDIAEoBFIDaW5vEhYKBnBhcmVudBgEIAEoBFIGcGFyZW50Eh4KCmdlbmVyYXRpb24Y\
+      BSABKARSCmdlbmVyYXRpb24SEgoEbmFtZRgGIAEoDFIEbmFtZSI1CgRLaW5kEg8KC1VOU1BFQ0lGSUVEEAASCQoFSU5PREUQARII\
+      CgROQU1FEAISBwoDQUxMEAMyvxcKDVdvcm1GU1NlcnZpY2USNQoGTG9va3VwEhUud29ybWZzLkxvb2t1cFJlcXVlc3QaFC53b3Jt\
+      ZnMuQXR0clJlc3BvbnNlEjcKB0dldEF0dHISFi53b3JtZnMuR2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjcK\
+      B1NldEF0dHISFi53b3JtZnMuU2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjkKCFRydW5jYXRlEhcud29ybWZz\
+      LlRydW5jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtkaXISFC53b3JtZnMuTWtkaXJSZXF1ZXN0GhQud29y\
+      bWZzLkF0dHJSZXNwb25zZRItCgVSbWRpchIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlVubGluaxIV\
+      Lndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlJlbmFtZRIVLndvcm1mcy5SZW5hbWVSZXF1ZXN0Gg0ud29y\
+      bWZzLkVtcHR5EjcKB1N5bWxpbmsSFi53b3JtZnMuU3ltbGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KCFJlYWRM\
+      aW5rEhcud29ybWZzLlJlYWRMaW5rUmVxdWVzdBoYLndvcm1mcy5SZWFkTGlua1Jlc3BvbnNlEjEKBExpbmsSEy53b3JtZnMuTGlu\
+      a1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rbm9kEhQud29ybWZzLk1rbm9kUmVxdWVzdBoULndvcm1mcy5BdHRy\
+      UmVzcG9uc2USPAoHUmVhZERpchIWLndvcm1mcy5SZWFkRGlyUmVxdWVzdBoXLndvcm1mcy5SZWFkRGlyUmVzcG9uc2UwARI6CghH\
+      ZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGC53b3JtZnMuR2V0WGF0dHJSZXNwb25zZRIvCghTZXRYYXR0chIULndvcm1m\
+      cy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSPAoJTGlzdFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoZLndvcm1mcy5M\
+      aXN0WGF0dHJSZXNwb25zZRIyCgtSZW1vdmVYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSLwoGU3Rh\
+      dEZzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlN0YXRGc1Jlc3BvbnNlEjcKBkNyZWF0ZRIVLndvcm1mcy5DcmVhdGVSZXF1ZXN0\
+      GhYud29ybWZzLkNyZWF0ZVJlc3BvbnNlEjEKBE9wZW4SEy53b3JtZnMuT3BlblJlcXVlc3QaFC53b3JtZnMuT3BlblJlc3BvbnNl\
+      EjMKBFJlYWQSEy53b3JtZnMuUmVhZFJlcXVlc3QaFC53b3JtZnMuUmVhZFJlc3BvbnNlMAESNQoGTG9jYXRlEhMud29ybWZzLlJl\
+      YWRSZXF1ZXN0GhYud29ybWZzLkxvY2F0ZVJlc3BvbnNlEjYKBVdyaXRlEhQud29ybWZzLldyaXRlUmVxdWVzdBoVLndvcm1mcy5X\
+      cml0ZVJlc3BvbnNlKAESOwoJRmFsbG9jYXRlEhgud29ybWZzLkZhbGxvY2F0ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNl\
+      EjQKBVNoYXJlEhQud29ybWZzLlNoYXJlUmVxdWVzdBoVLndvcm1mcy5TaGFyZVJlc3BvbnNlEjQKBUZsdXNoEhUud29ybWZzLkhh\
+      bmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjQKBUZzeW5jEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMu\
+      QXR0clJlc3BvbnNlEjYKB1JlbGVhc2USFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoOTGVh\
+      c2VEaXJlY3RvcnkSFC53b3JtZnMuTGVhc2VSZXF1ZXN0GhUud29ybWZzLkxlYXNlUmVzcG9uc2USLAoKS2VlcExlYXNlcxIOLndv\
+      cm1mcy5MZWFzZXMaDi53b3JtZnMuTGVhc2VzEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5T\
+      dHJpcGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9u\
+      c2UoARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2Nr\
+      EhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVx\
+      dWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jl\
+      c3BvbnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3Bv\
+      bnNlEiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJACglDaGVja01hcmsSGC53b3JtZnMuQ2hl\
+      Y2tNYXJrUmVxdWVzdBoZLndvcm1mcy5DaGVja01hcmtSZXNwb25zZRJJCgxDaGVja1JlcXVlc3QSGy53b3JtZnMuQ2hlY2tSZXF1\
+      ZXN0UmVxdWVzdBocLndvcm1mcy5DaGVja1JlcXVlc3RSZXNwb25zZRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVzUmVx\
+      dWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEkIKCVN0b3JlRmlsZRIYLndvcm1mcy5TdG9yZUZpbGVSZXF1ZXN0Ghku\
+      d29ybWZzLlN0b3JlRmlsZVJlc3BvbnNlKAESSwoMUmV0cmlldmVGaWxlEhsud29ybWZzLlJldHJpZXZlRmlsZVJlcXVlc3QaHC53\
+      b3JtZnMuUmV0cmlldmVGaWxlUmVzcG9uc2UwARI2CgpEZWxldGVGaWxlEhkud29ybWZzLkRlbGV0ZUZpbGVSZXF1ZXN0Gg0ud29y\
+      bWZzLkVtcHR5Ek8KEFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFn\
+      ZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMu\
+      U3RvcmFnZVBvbGljeVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMuQ2x1c3RlclN0\
+      YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMuQ2x1c3RlclN0\
+      YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZRI5CgtIZWFs\
+      dGhDaGVjaxINLndvcm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRzEg0ud29ybWZz\
+      LkVtcHR5GhEud29ybWZzLk1ldGFFdmVudDABYgZwcm90bzM=
       """
 
   /// The service's methods.
@@ -2875,6 +2994,14 @@ public enum Wormfs_WormFSService {
     /// Closes a handle.
     public static let release = GRPC.GRPCMethod<Wormfs_HandleRequest, Wormfs_AttrResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "Release"), .unary)
+
+    /// Lets a session that has named its `client` create files in a directory without a call, for three seconds from the request.
+    public static let leaseDirectory = GRPC.GRPCMethod<Wormfs_LeaseRequest, Wormfs_LeaseResponse>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "LeaseDirectory"), .unary)
+
+    /// Gives all other leases up to `last` back. If any are kept, waits up to a second for recalls, and returns these.
+    public static let keepLeases = GRPC.GRPCMethod<Wormfs_Leases, Wormfs_Leases>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "KeepLeases"), .unary)
 
     /// The method `ReadStripe`.
     public static let readStripe = GRPC.GRPCMethod<Wormfs_StripeRequest, Wormfs_StripeResponse>(
@@ -3054,6 +3181,12 @@ public enum Wormfs_WormFSService {
         },
         .unary(Methods.release) { request, call throws(GRPC.GRPCStatus) in
           try await provider.release(request, call)
+        },
+        .unary(Methods.leaseDirectory) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.leaseDirectory(request, call)
+        },
+        .unary(Methods.keepLeases) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.keepLeases(request, call)
         },
         .serverStreaming(Methods.readStripe) { request, responses, call throws(GRPC.GRPCStatus) in
           try await provider.readStripe(request, responses, call)
@@ -3267,6 +3400,16 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
   func release(
     _ request: Wormfs_HandleRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Wormfs_AttrResponse
+
+  /// Lets a session that has named its `client` create files in a directory without a call, for three seconds from the request.
+  func leaseDirectory(
+    _ request: Wormfs_LeaseRequest, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_LeaseResponse
+
+  /// Gives all other leases up to `last` back. If any are kept, waits up to a second for recalls, and returns these.
+  func keepLeases(
+    _ request: Wormfs_Leases, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_Leases
 
   /// The method `ReadStripe`.
   func readStripe(
@@ -3588,6 +3731,20 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     _ request: Wormfs_HandleRequest, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> Wormfs_AttrResponse {
     try await self.caller.unary(Wormfs_WormFSService.Methods.release, request, options)
+  }
+
+  /// Lets a session that has named its `client` create files in a directory without a call, for three seconds from the request.
+  public func leaseDirectory(
+    _ request: Wormfs_LeaseRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_LeaseResponse {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.leaseDirectory, request, options)
+  }
+
+  /// Gives all other leases up to `last` back. If any are kept, waits up to a second for recalls, and returns these.
+  public func keepLeases(
+    _ request: Wormfs_Leases, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_Leases {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.keepLeases, request, options)
   }
 
   /// The method `ReadStripe`.

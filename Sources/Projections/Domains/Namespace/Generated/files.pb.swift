@@ -704,7 +704,7 @@ public struct Varve_Files_V1_NamesExpired: Protobuf.Message {
   ])
 }
 
-/// The numbers of inodes and names up to this one are not used, since events that were lost may have given them out.
+/// The numbers of inodes and names up to this one are left out: they are reserved for a mount, or lost events may have given them out.
 public struct Varve_Files_V1_NumbersSkipped: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -744,7 +744,7 @@ public struct Varve_Files_V1_DiskNumbered: Protobuf.Message {
 public struct Varve_Files_V1_LockHolderChanged: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
-  /// 16 bytes.
+  /// 16 bytes. A UUID of version 8 stands for a mount with leases of directories, and ends with its first reserved inode number.
   public var client: ByteBuffer {
     get { self._client ?? ByteBuffer() }
     set { self._client = newValue.isEmpty ? nil : newValue }

@@ -107,6 +107,9 @@ public struct Varve_Files_Api_V1_FilesReply: Protobuf.Message {
   /// A copy or a snapshot has the stripe that was moved.
   public var isShared: Bool = false
 
+  /// The first of the numbers that were skipped.
+  public var firstNumber: UInt64 = 0
+
   private var _attributes: Protobuf.ProtobufBox<Varve_Files_Api_V1_Attributes>?
 
   public init() {}
@@ -117,5 +120,6 @@ public struct Varve_Files_Api_V1_FilesReply: Protobuf.Message {
     .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.disk)),
     .packed(4, .uint64, MemoryLayout<Self>.offset(of: \.removed)),
     .plain(5, .bool, MemoryLayout<Self>.offset(of: \.isShared)),
+    .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.firstNumber)),
   ])
 }

@@ -1,0 +1,62 @@
+public import Core
+import Disk
+public import FileInterface
+import FilesProtocol
+import GRPC
+public import Namespace
+import Runtime
+
+extension RemoteFileSystem: DirectoryLeasing {
+  private typealias Methods = Wormfs_WormFSService.Methods
+
+  public func lease(_ directory: InodeNumber, serial: UInt64, block: UInt64, as caller: Caller)
+    async throws(FileOperationError) -> DirectoryLease?
+  {
+    try await perform { attempt throws(CallError) -> DirectoryLease? in
+      var request = Wormfs_LeaseRequest()
+      (request.ino, request.serial, request.block) = (directory.rawValue, serial, block)
+      if let caller = attempt.caller(caller) { request.caller = caller }
+      let response = try await attempt.session.call(Methods.leaseDirectory, request)
+      guard response.hasAttr, let now = Timestamp(response.now) else { return nil }
+      var lease = DirectoryLease(
+        of: try attempt.session.received(response.attr), names: response.complete ? response.names : nil,
+        block: response.block, granted: now)
+      if response.hasOwner { lease.owner = Caller(user: response.owner.uid, group: response.owner.gid) }
+      return lease
+    }
+  }
+
+  public func keepLeases(_ kept: [UInt64], through last: UInt64) async throws(FileOperationError) -> [UInt64]
+  {
+    try await perform { attempt throws(CallError) in
+      var request = Wormfs_Leases()
+      (request.serials, request.last) = (kept, last)
+      return try await attempt.session.call(Methods.keepLeases, request).serials
+    }
+  }
+
+  public func store(_ file: NewFile, content: ByteBuffer, _ mode: OpenMode) async throws(FileOperationError)
+    -> OpenedFile
+  {
+    try await perform { attempt throws(CallError) in
+      var request = Wormfs_CreateRequest()
+      (request.parent, request.name, request.openFlags) = (file.directory.rawValue, file.name, mode.flags)
+      (request.mode, request.maskedBits, request.request) = (
+        file.node.mode, file.node.maskedBits, attempt.request
+      )
+      (request.ino, request.crtime) = (file.inode.rawValue, Wormfs_Time(file.created))
+      (request.change, request.content) = (Wormfs_SetAttrRequest(file.change), content)
+      if let caller = attempt.caller(file.caller) { request.caller = caller }
+      let response = try await attempt.session.call(Methods.create, request)
+      self.unsynced.note([file.directory], changesContent: false, in: attempt.session)
+      self.unsynced.note([file.inode], changesContent: !content.isEmpty, in: attempt.session)
+      return self.opened(
+        try attempt.session.received(response.attr), mode.subtracting(.truncate), formerSize: 0, file.caller,
+        response.handle, attempt.session)
+    }
+  }
+
+  public func closeLazily(_ handle: FileHandle) async throws(FileOperationError) {
+    try await close(handle, isLazy: true)
+  }
+}

@@ -1,0 +1,296 @@
+import Chunks
+public import Core
+import Database
+import Disk
+public import FileInterface
+public import Namespace
+import Observability
+import Projections
+import Runtime
+
+/// The `LeaseTable` of a service, with the tasks that wait for its changes.
+final class DirectoryLeases: Sendable {
+  let table = LockedValue(LeaseTable())
+  /// The records that the log has (true) or may have (false).
+  fileprivate let recorded = LockedValue<[UUID: Bool]>([:])
+  fileprivate let recording = AsyncMutex()
+  /// Replaced at each change. The former one gets a permit, which each waiting task passes on to the next.
+  private let changed = LockedValue(AsyncSemaphore(permits: 0))
+
+  func begin(with records: [UUID], at now: MonotonicInstant) {
+    table.withLock { $0 = LeaseTable(records: records, end: now.advanced(by: DirectoryLease.lifetime)) }
+    recorded.withLock { for record in records { $0[record] = true } }
+  }
+
+  fileprivate func wake() { changed.withLock { exchange(&$0, with: AsyncSemaphore(permits: 0)) }.release() }
+
+  fileprivate func wait(
+    until end: MonotonicInstant, by time: any TimeSource, while isNeeded: (LeaseTable) -> Bool
+  )
+    async throws(FileOperationError)
+  {
+    while case let (next, now) = (changed.withLock { $0 }, time.monotonic), now < end,
+      table.withLock({ isNeeded($0) })
+    {
+      if await next.acquire(within: end.since(now)) { next.release() }
+      if Task.isCancelled { throw FileOperationError(.interrupted) }
+    }
+  }
+}
+
+// MARK: Recalling
+
+extension FileService {
+  /// Recalls the leases that are in the way of a command, and returns them.
+  func recallLeases(for command: NamespaceCommand, by client: UUID?) async throws(FileOperationError)
+    -> [LeaseTable.Lease]
+  {
+    var (uses, removed) = ([(LeaseTable.Use, InodeNumber)](), [(ByteBuffer, InodeNumber)]())
+    switch command {
+    case .create, .link, .restore, .storeFile: uses = [(.addName, command.subject)]
+    case .unlink: uses = [(.visit, command.subject)]
+    case .removeDirectory(let name, let directory, _), .removeReplaced(let name, let directory, _, _):
+      (uses, removed) = ([(.visit, directory)], [(name, directory)])
+    case .rename(let rename, _):
+      uses = [(.visit, rename.directory), (.addName, rename.newDirectory)]
+      removed = [(rename.name, rename.directory), (rename.newName, rename.newDirectory)]
+    case .setAttributes, .setExtendedAttribute, .removeExtendedAttribute:
+      if openFile(command.subject)?.attributes.kind != .file { uses = [(.changeAttributes, command.subject)] }
+    case .write(let change):
+      if let file = change.request.creation { uses = [(.store(file.inode), file.directory)] }
+    default: return []
+    }
+    for (name, directory) in removed where !leases.table.withLock({ $0.isEmpty }) {
+      let found = try await read { queries throws(DatabaseError) in
+        try await queries.lookUp(name, in: directory)
+      }
+      if let found = found?.attributes, found.kind == .directory { uses.append((.remove, found.inode)) }
+    }
+    let now = time.monotonic
+    return leases.table.withLock { table in uses.flatMap { table.admit($0, of: $1, by: client, at: now) } }
+  }
+
+  /// Has the files stored that another client has created in a directory.
+  func visit(_ directory: InodeNumber, by client: UUID) async throws(FileOperationError) {
+    try await awaitReturn(
+      of: leases.table.withLock { $0.admit(.visit, of: directory, by: client, at: time.monotonic) })
+  }
+
+  func recallAllLeases() async throws(FileOperationError) {
+    try await awaitReturn(of: leases.table.withLock { $0.recallAll() })
+  }
+
+  func awaitReturn(of recalled: [LeaseTable.Lease]) async throws(FileOperationError) {
+    guard let end = recalled.map(\.end).max() else { return }
+    leases.wake()
+    try await leases.wait(until: end, by: time) { [awaited = Set(recalled)] in $0.awaits(awaited) }
+  }
+
+  func lease(of directory: InodeNumber) -> LeaseTable.Lease? {
+    leases.table.withLock { $0.lease(of: directory, at: time.monotonic) }
+  }
+
+  /// Records which mounts have leases, and returns false if that fails.
+  @discardableResult
+  func recordLeases() async -> Bool {
+    await leases.recording.lock()
+    defer { leases.recording.unlock() }
+    let needed = leases.table.withLock { table in
+      table.expire(at: time.monotonic)
+      return table.records
+    }
+    let recorded = leases.recorded.withLock { $0 }
+    for record in needed.union(recorded.keys) where recorded[record] != true || !needed.contains(record) {
+      leases.recorded.withLock { $0[record] = false }
+      do {
+        _ = try await submit(.recordLockHolder(record, isPresent: needed.contains(record)))
+        try await checkpointer.syncLog()
+      } catch {
+        logger.debug("recording a holder of leases failed", ["cause": .error(error)])
+        return false
+      }
+      leases.recorded.withLock { $0[record] = needed.contains(record) ? true : nil }
+    }
+    return true
+  }
+}
+
+// MARK: Granting
+
+extension LocalFileOperations: LeaseGranting {
+  private var holder: LeaseTable.Holder { leaseHolder.withLock { $0 } }
+
+  public func identify(as holder: UUID) {
+    leaseHolder.withLock { $0 = LeaseTable.Holder(holder, isRemote: true) }
+  }
+
+  public func hasLease(of directory: InodeNumber) -> Bool { service.lease(of: directory)?.holder == holder }
+
+  public func lease(_ directory: InodeNumber, serial: UInt64, block: UInt64, as caller: Caller)
+    async throws(FileOperationError) -> DirectoryLease?
+  {
+    let (leases, time) = (service.leases, service.time)
+    guard leases.table.withLock({ $0.mayGrant(directory, to: id, at: time.monotonic) }),
+      try await leasable(directory, as: caller) != nil
+    else { return nil }
+    var block = block
+    if !leases.table.withLock({ $0.hasReserved(block: block, for: holder) }) {
+      block = try await service.submit(.skipNumbers(count: DirectoryLease.numbersPerBlock, next: 0))
+        .firstNumber
+      leases.table.withLock { $0.reserve(block, for: holder) }
+    }
+    let now = time.monotonic
+    let lease = LeaseTable.Lease(
+      holder: holder, client: id, serial: serial, block: block, end: now.advanced(by: DirectoryLease.lifetime)
+    )
+    guard leases.table.withLock({ $0.grant(lease, of: directory, at: now) }) else { return nil }
+    // The commands that have not seen the lease take effect before the directory is read.
+    try await service.awaitCommands()
+    guard await service.recordLeases(), let attributes = try await leasable(directory, as: caller) else {
+      return nil
+    }
+    let names = try await service.read { queries throws(DatabaseError) in
+      try await queries.entries(of: directory, after: 0, maximum: DirectoryLease.namesMaximum + 1).map(\.name)
+    }
+    return DirectoryLease(
+      of: attributes, names: names.count > DirectoryLease.namesMaximum ? nil : names, block: block,
+      granted: service.clock.now())
+  }
+
+  /// Returns nil if a new file might be refused. A program should learn that from `open` or `write`, and not only from `close`.
+  private func leasable(_ directory: InodeNumber, as caller: Caller) async throws(FileOperationError)
+    -> FileAttributes?
+  {
+    let (found, link) = try await service.read { queries throws(DatabaseError) in
+      let link = try await queries.name(of: directory)
+      return (try await queries.inode(directory)?.attributes, link)
+    }
+    guard let found, let link, found.kind == .directory, !directory.isInSnapshot,
+      Permissions.allow([.read, .changeNames], of: found, for: caller),
+      try await service.pathLock(against: .name(link.name, in: link.directory), by: id) == nil,
+      service.takesNewFiles(with: try await service.coding(in: directory))
+    else { return nil }
+    return service.current(found)
+  }
+
+  public func keepLeases(_ kept: [UInt64], through last: UInt64) async throws(FileOperationError) -> [UInt64]
+  {
+    let (leases, holder) = (service.leases, holder)
+    leases.table.withLock { $0.keep(Set(kept), through: last, of: holder) }
+    leases.wake()
+    // A mount must not give its leases back to a former leader, since the next leader would wait for the mount.
+    try await service.confirmLeadership()
+    if kept.isEmpty {
+      await service.recordLeases()
+    } else {
+      try await leases.wait(until: service.time.monotonic.advanced(by: .seconds(1)), by: service.time) {
+        $0.recalls(of: holder, keeping: kept).isEmpty
+      }
+    }
+    return leases.table.withLock { $0.recalls(of: holder, keeping: kept) }
+  }
+
+  public func store(_ held: NewFile, content: ByteBuffer, _ mode: OpenMode) async throws(FileOperationError)
+    -> OpenedFile
+  {
+    guard service.leases.table.withLock({ $0.hasReserved(held.inode, for: holder) }) else {
+      throw FileOperationError(.inputOutput, "the number \(held.inode) is not reserved for this client")
+    }
+    guard content.count <= DirectoryLease.contentBytesMaximum, held.change.size == nil,
+      (held.node.mode | held.node.maskedBits | (held.change.mode ?? 0)) & 0o6000 == 0
+    else { throw FileOperationError(.invalid, "a new file is small, and has no privileges") }
+    let (key, mode) = (UUID(high: 0, low: held.inode.rawValue), mode.subtracting([.truncate, .exclusive]))
+    await service.runningRequests.lock(key)
+    defer { service.runningRequests.unlock(key) }
+    // Each attempt has its own ID, so that the chunks of a failed attempt can be removed.
+    var (named, random) = (held, SystemRandomNumberGenerator())
+    let now = service.clock.now()
+    named.node.fileID = UUID(version7: now.milliseconds, random: (random.next(), random.next()))
+    let new = named
+    let (found, plan) = try await service.read { queries throws(DatabaseError) in
+      let plan = try await queries.plan(new, at: now)
+      return (try await queries.inode(new.inode), plan)
+    }
+    if let found {
+      var caller = new.caller
+      if found.attributes.user == caller.user { caller.needsCheck = false }
+      return try await open(new.inode, mode.union(.reopen), as: caller)
+    }
+    if !hasLease(of: new.directory) {
+      try await service.checkPathLocks(against: .name(new.name, in: new.directory), by: id)
+    }
+    if service.chunks.isInCluster {
+      try service.checkReservedName(in: .create(new.node, name: new.name, in: new.directory, new.caller))
+    }
+    try checkHandleCount()
+    let file = try await service.create(new, as: try plan.get(), with: content)
+    publish(.name(new.name, in: new.directory), .inode(new.directory))
+    return OpenedFile(
+      handle: addHandle(of: file, mode, as: new.caller, isFlushed: true), attributes: file.attributes)
+  }
+
+  public func closeLazily(_ handle: FileHandle) async throws(FileOperationError) { try await close(handle) }
+}
+
+// MARK: Storing
+
+extension FileService {
+  fileprivate func takesNewFiles(with coding: StripeCoding) -> Bool {
+    // A mount cannot follow the clock of the files while that clock waits for the system's.
+    if clock.now().milliseconds > time.wall.milliseconds + 1 { return false }
+    if namespace.refusal != nil || configuration.isLogShortOfSpace() { return false }
+    return configuration.fileBytesMaximum >= UInt64(DirectoryLease.contentBytesMaximum)
+      && !lacksDisks(for: coding, countsSuspect: false)
+      && chunks.placement.capacity(for: coding, on: chunks.disks).freeBytes >= Self.leasingBytesMinimum
+  }
+
+  /// The free space below which no leases are granted.
+  private static let leasingBytesMinimum: UInt64 = 64 << 20
+
+  /// Returns the policy of a directory, or of a name in it.
+  fileprivate func coding(of name: ByteBuffer? = nil, in directory: InodeNumber)
+    async throws(FileOperationError)
+    -> StripeCoding
+  {
+    let policies = policies
+    guard !policies.scopes.isEmpty,
+      let path = try await read({ queries throws(DatabaseError) in try await queries.path(of: directory) })
+    else { return policies.standard }
+    return policies.coding(of: name.map { FileName.path([$0], below: path) } ?? path)
+  }
+
+  /// Records a file with its content, and counts a handle of the file.
+  fileprivate func create(_ new: NewFile, as planned: FileAttributes, with content: ByteBuffer)
+    async throws(FileOperationError) -> OpenFile
+  {
+    try requireSpaceInLog()
+    var attributes = planned
+    attributes.generation = 0
+    let policyChanges = state.withLock { $0.policyChanges }
+    let file = OpenFile(
+      attributes, coding: try await coding(of: new.name, in: new.directory),
+      folder: folder(of: StoredInode(planned)),
+      isNew: true)
+    file.state.withLock {
+      ($0.handles, $0.policyChanges, $0.buffer.request.creation) = (1, policyChanges, new)
+    }
+    await file.mutex.lock()
+    state.withLock { ($0.files[file.inode], $0.wholeFiles[file.fileID]) = (file, file) }
+    var failure: FileOperationError?
+    do {
+      if !content.isEmpty { try await write(content, to: file, at: 0) }
+      file.withBuffer { $0.setModified(planned.modified) }
+      try await commitLocked(file)
+    } catch {
+      failure = error
+      await file.awaitStoring()
+      apply(to: file) { $0.close() }
+    }
+    file.withBuffer { $0.request.creation = nil }
+    state.withLock { $0.wholeFiles[file.fileID] = nil }
+    file.mutex.unlock()
+    guard let failure else { return file }
+    try await close(file)
+    throw failure
+  }
+}
