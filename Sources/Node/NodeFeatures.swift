@@ -113,7 +113,8 @@ extension Features {
     do {
       return Set(
         try projections.filter(\.needsCompleteTopic).map(\.topic.text) + [
-          OperatorDecision.topic.text, DeclarationHistory.topicText, TopicName.journalPrefix + NamespaceDomain.topicText,
+          OperatorDecision.topic.text, DeclarationHistory.topicText,
+          TopicName.journalPrefix + NamespaceDomain.topicText,
         ] + HistoryConfiguration.keys.keys.map { TopicName.baselinePrefix + $0 })
     } catch {
       preconditionFailure("the topics of projections have valid names: \(error)")

@@ -59,7 +59,9 @@ extension ChunkStore {
   /// Chooses the disks of a small stripe, and keeps its content. Returns nil if the stripe has to be written at once, because the disks
   /// might refuse the chunks later.
   public func deferWriting(_ content: ByteBuffer, of new: NewStripe) async -> UnsyncedStripe? {
-    guard configuration.packsChunks, FolderHash.isPrefix(new.folder), 1...Self.deferredBytesMaximum ~= content.count else { return nil }
+    guard configuration.packsChunks, FolderHash.isPrefix(new.folder),
+      1...Self.deferredBytesMaximum ~= content.count
+    else { return nil }
     if deferred.state.withLock({ $0.bytes >= DeferredStripes.bytesMaximum && $0.failures == 0 }) {
       await storeDeferred()
     }
@@ -84,8 +86,6 @@ extension ChunkStore {
     return UnsyncedStripe(stripe: stripe, epoch: 0, round: nil, journaled: record)
   }
 
-  
-
   /// Takes a stripe from the journal of an earlier run or leader, which may not have stored the stripe.
   public func resume(_ journaled: JournaledStripe, as stripe: StoredStripe) {
     let content = journaled.content
@@ -94,7 +94,8 @@ extension ChunkStore {
       stripe.checksum == CRC32.checksum(of: content.readable)
     else { return }
     // Only a salvage needs the description.
-    let description = journaled.fields.withReadableBytes { try? FileDescription(parsing: $0) } ?? FileDescription()
+    let description =
+      journaled.fields.withReadableBytes { try? FileDescription(parsing: $0) } ?? FileDescription()
     let entry = DeferredStripes.Entry(stripe: stripe, content: content, description: description)
     deferred.state.withLock { $0.set(entry, for: stripe) }
   }
@@ -104,7 +105,9 @@ extension ChunkStore {
 
   /// The deferred stripes whose disks have failed to take a chunk.
   public var failedStripes: [StoredStripe] {
-    deferred.state.withLock { $0.failures == 0 ? [] : $0.entries.values.filter { $0.failedDisks != nil }.map(\.stripe) }
+    deferred.state.withLock {
+      $0.failures == 0 ? [] : $0.entries.values.filter { $0.failedDisks != nil }.map(\.stripe)
+    }
   }
 
   /// Gives up the content of stripes that nothing names any more.
@@ -118,12 +121,15 @@ extension ChunkStore {
     await deferred.storing.lock()
     defer { deferred.storing.unlock() }
     // Files that were created together are read together.
-    let entries = deferred.state.withLock { Array($0.entries.values) }.sorted { $0.stripe.fileID < $1.stripe.fileID }
+    let entries = deferred.state.withLock { Array($0.entries.values) }.sorted {
+      $0.stripe.fileID < $1.stripe.fileID
+    }
     if entries.isEmpty { return true }
     let failed = await write(entries)
     return deferred.state.withLock { state in
       for var entry in entries where state.entries[DeferredStripes.Name(entry.stripe)] != nil {
-        entry.failedDisks = failed.intersection(entry.failedDisks ?? Set(entry.stripe.disks.compactMap(\.self)))
+        entry.failedDisks = failed.intersection(
+          entry.failedDisks ?? Set(entry.stripe.disks.compactMap(\.self)))
         state.set(entry.failedDisks == [] ? nil : entry, for: entry.stripe)
       }
       return state.failures == 0
@@ -173,8 +179,10 @@ extension ChunkStore {
       } catch {
         throw .invalid("\(error)")
       }
-      let headers = try Self.headers(encoded, Array(stripe.disks.indices), of: stripe, completed(entry.description, for: stripe), random)
-      for case (let chunk, let disk?) in stripe.disks.enumerated() where entry.failedDisks?.contains(disk) != false {
+      let headers = try Self.headers(
+        encoded, Array(stripe.disks.indices), of: stripe, completed(entry.description, for: stripe), random)
+      for case (let chunk, let disk?) in stripe.disks.enumerated()
+      where entry.failedDisks?.contains(disk) != false {
         var bytes = ByteBuffer(capacity: headers[chunk].count + stripe.shardBytes)
         bytes.append(headers[chunk])
         bytes.append(encoded.shards[chunk])

@@ -130,7 +130,8 @@ extension ChunkStore {
     let encoded = try await compute(bytes: contentBytes) { () throws(ChunkError) in
       do throws(StripeCodecError) { return try codec.encode(content) } catch { throw .invalid("\(error)") }
     }
-    var stored = StoredStripe(stripe, contentBytes: contentBytes, dataChunks: dataChunks, checksum: encoded.checksum)
+    var stored = StoredStripe(
+      stripe, contentBytes: contentBytes, dataChunks: dataChunks, checksum: encoded.checksum)
     var description = stripe.description
     description.stripeBytes = UInt64(coding.stripeBytes)
     let epoch = try await write(

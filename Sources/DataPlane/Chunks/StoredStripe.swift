@@ -90,7 +90,8 @@ public struct StoredStripe: Hashable, Sendable {
     let coding = new.coding
     self.init(
       fileID: new.fileID, folder: new.folder, index: new.index, version: new.version, offset: new.offset,
-      contentBytes: contentBytes, shardBytes: (contentBytes + dataChunks - 1) / dataChunks, dataChunks: dataChunks,
+      contentBytes: contentBytes, shardBytes: (contentBytes + dataChunks - 1) / dataChunks,
+      dataChunks: dataChunks,
       parityChunks: coding.parityChunks, checksum: checksum,
       disks: Array(repeating: nil, count: dataChunks + coding.parityChunks),
       policyDataChunks: dataChunks < coding.dataChunks ? coding.dataChunks : 0)

@@ -20,7 +20,8 @@ public enum BridgeNames {
 
   /// Topics with these names are never copied.
   static func isInternal(_ topic: String) -> Bool {
-    topic.hasPrefix("__") || topic.hasPrefix(TopicName.journalPrefix) || topic == positions || topic == offsets
+    topic.hasPrefix("__") || topic.hasPrefix(TopicName.journalPrefix) || topic == positions
+      || topic == offsets
   }
 }
 

@@ -239,7 +239,8 @@ extension FileService {
     return content
   }
 
-  private func store(_ content: StripeBuffer, _ index: UInt64, of file: OpenFile, defers: Bool = false) async {
+  private func store(_ content: StripeBuffer, _ index: UInt64, of file: OpenFile, defers: Bool = false) async
+  {
     do {
       let stripe = try await writeStripe(content, index, of: file, defers: defers)
       apply(to: file) { $0.didStore(stripe) }
@@ -295,7 +296,8 @@ extension FileService {
   }
 
   /// Writes chunks. If the disks are full, deleted files give way.
-  private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe, defers: Bool) async throws(ChunkError)
+  private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe, defers: Bool)
+    async throws(ChunkError)
     -> UnsyncedStripe
   {
     var buffer = buffer

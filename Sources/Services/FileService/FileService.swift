@@ -221,7 +221,7 @@ public final class FileService: Sendable {
   {
     do throws(CommandError<FileOperationError>) {
       let accepted = try await namespace.submit(command, id: id)
-      
+
       state.withLock { state in
         if case .rename = command, !state.policies.scopes.isEmpty { state.policyChanges += 1 }
       }

@@ -77,7 +77,9 @@ import Testing
   }
 
   @Test(arguments: StoreKind.tested)
-  func `small files share one write to each disk, and their content leaves the log`(kind: StoreKind) async throws {
+  func `small files share one write to each disk, and their content leaves the log`(kind: StoreKind)
+    async throws
+  {
     let fixture = try packingFixture(kind, disks: 3)
     try await fixture.withService { service in
       let (client, journal) = (service.connect(as: Self.client), try service.checkpointer.journal.partition)
@@ -99,11 +101,14 @@ import Testing
       let handle = try await write("file", with: client)
       try await service.commit(#require(service.state.withLock { $0.files.values.first }))
       for disk in 1...failing {
-        fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [.write], of: .inside(FilePath(fixture.disk(disk)))))
+        fixture.files.faults.add(
+          FaultRule(.fail(.inputOutput), on: [.write], of: .inside(FilePath(fixture.disk(disk)))))
       }
       #expect(await ((try? client.sync(handle)) != nil) == (failing == 1))
       await service.checkpoint()
-      #expect(await RedundancyMonitor(service).problems().contains { $0.contains("in the journal") } == (failing == 3))
+      #expect(
+        await RedundancyMonitor(service).problems().contains { $0.contains("in the journal") }
+          == (failing == 3))
     }
     fixture.files.faults.removeAll()
     // The first start empties the journal.
@@ -111,14 +116,16 @@ import Testing
   }
 
   /// Each entry has two events, and is named by its first offset. The tables end at 2, and the topic at 4.
-  @Test(arguments: [
-    ([0, 2, 4, 6], [2, 4, 6]), ([6, 8], []), ([4, 8, 10], [4]), ([6, 4], [4]), ([4, 6, 8, 6], [4, 6]),
-    ([8, 4, 6, 8], [4, 6, 8]),
-  ] as [([Int64], [Int64])])
+  @Test(
+    arguments: [
+      ([0, 2, 4, 6], [2, 4, 6]), ([6, 8], []), ([4, 8, 10], [4]), ([6, 4], [4]), ([4, 6, 8, 6], [4, 6]),
+      ([8, 4, 6, 8], [4, 6, 8]),
+    ] as [([Int64], [Int64])])
   func `a start takes the entries that continue the log`(journal: [Int64], taken: [Int64]) throws {
     var pending = PendingEntries()
     for (offset, first) in zip(Int64(0)..., journal) {
-      let entry = try JournalEntry([Record(value: Self.old), Record(value: Self.old)], at: first, attachments: [])
+      let entry = try JournalEntry(
+        [Record(value: Self.old), Record(value: Self.old)], at: first, attachments: [])
       pending.adopt(entry, at: offset, tablesEnd: 2, topicEnd: 4)
     }
     #expect(pending.all.map(\.entry.first) == taken)

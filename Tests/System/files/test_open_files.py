@@ -45,16 +45,17 @@ def start_saving(node, path):
     return shell
 
 
-def test_a_new_file_is_listed_once_the_tables_take_it(folder):
+def test_a_new_file_is_listed_once_the_journal_takes_it(folder):
     node = create_node(folder).start(prefix=["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"])
     limits = resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE)
+    write(folder / "own/beyond the limit", bytes(range(256)) * 200)
     directory = folder / "own/directory"
     directory.mkdir()
     with open(directory / "file", "wb", 0) as file:
         file.write(NEW)
         resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (48 << 10, limits[1]))
         # The first listing makes the kernel ask for the directory's times again. After the second it has all that it needs.
-        assert os.listdir(directory) == os.listdir(directory)
+        assert os.listdir(directory) == os.listdir(directory) == []
         resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, limits)
         wait("fsync to succeed", lambda: os.fsync(file.fileno()) is None, ignoring=(OSError,))
     # The kernel would keep the empty listing for a minute.
@@ -63,19 +64,19 @@ def test_a_new_file_is_listed_once_the_tables_take_it(folder):
     node.verify_and_stop()
 
 
-def test_a_mount_shows_a_change_that_has_failed_and_taken_effect(folder):
-    node = create_node(folder, settings={"files.checkpoint_interval": "1s"})
-    node.start(prefix=["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"])
-    path = write(folder / "own/file", OLD)
-    # No checkpoint may be the first to fail.
-    run(["sync", path])
+def test_a_change_that_the_tables_cannot_commit_is_visible_and_kept(folder):
+    node = create_node(folder).start(prefix=["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"])
+    node.store_chunks()
     limits = resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE)
     resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (48 << 10, limits[1]))
+    os.symlink("target", folder / "own/link")
+    node.wait_for_lines("projection stopped", projection="files")
     with pytest.raises(OSError):
-        os.chmod(path, 0o606)
-    assert os.stat(path).st_mode & 0o777 != 0o606
+        os.mkdir(folder / "own/later")
+    assert os.listdir(folder / "own") == ["link"] and os.readlink(folder / "own/link") == "target"
     resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, limits)
-    wait("the mode", lambda: os.stat(path).st_mode & 0o777 == 0o606, seconds=30)
+    wait("the next change", lambda: os.mkdir(folder / "own/later") is None, ignoring=(OSError,))
+    assert sorted(os.listdir(folder / "own")) == ["later", "link"]
     node.verify_and_stop()
 
 

@@ -174,7 +174,8 @@ public final class ChunkHolder: Sendable {
     switch request.operation {
     case .write where !request.lengths.isEmpty:
       var rest = content.reduce(into: ByteBuffer()) { $0.append($1) }
-      guard names.count == request.lengths.count, request.lengths.reduce(0, { $0 + Int($1) }) == rest.count else {
+      guard names.count == request.lengths.count, request.lengths.reduce(0, { $0 + Int($1) }) == rest.count
+      else {
         throw .invalid("the lengths of a request do not match its content")
       }
       let chunks = zip(names, request.lengths).map { (name: $0, bytes: rest.split(Int($1))) }

@@ -36,7 +36,6 @@ extension ChunkStore {
     }
   }
 
-  
 }
 
 extension StripeLocation {

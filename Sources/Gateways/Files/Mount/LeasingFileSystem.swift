@@ -414,6 +414,8 @@ final class LeasingFileSystem: FileOperations {
     try await node.target(ofLink: inode)
   }
 
+  func settleWrites() async throws(FileOperationError) { try await node.settleWrites() }
+
   func statistics() async throws(FileOperationError) -> FileSystemStatistics { try await node.statistics() }
 
   func watch(_ deliver: @escaping @Sendable (FileSystemChange) async -> Void) async throws(FileOperationError)

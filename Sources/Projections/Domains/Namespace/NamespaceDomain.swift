@@ -36,7 +36,6 @@ public struct NamespaceDomain: Domain {
   public func attachments(of command: NamespaceCommand) -> [ByteBuffer] {
     switch command {
     case .write(let content), .storeFile(_, _, let content): content.journaled
-    case .createFile(let file): file.content?.journaled ?? []
     default: []
     }
   }

@@ -55,7 +55,10 @@ extension FileService {
     do {
       while !rest.isEmpty {
         let part = StripeBuffer(rest.split(min(rest.count, content.stripeBytes)))
-        content.stripes.append(try await writeStripe(part, UInt64(content.stripes.count), of: file, defers: bytes.count <= ChunkStore.deferredBytesMaximum))
+        content.stripes.append(
+          try await writeStripe(
+            part, UInt64(content.stripes.count), of: file,
+            defers: bytes.count <= ChunkStore.deferredBytesMaximum))
       }
       content.stripes = try await makeDurable(content.stripes, of: file)
       content.journaled = file.journaled(of: content.stripes)

@@ -16,7 +16,7 @@ import Runtime
 final class Checkpointer: Sendable {
   private struct State {
     var syncedOffset: Int64 = 0
-    
+
     /// That of the last checkpoint which has stored all content.
     var completeMark: Journal.Mark?
     /// Nil if the next `fsync` needs a checkpoint. Used under `syncing`.
@@ -58,7 +58,9 @@ final class Checkpointer: Sendable {
     await syncing.lock()
     defer { syncing.unlock() }
     if state.withLock({ $0.syncedOffset >= needed && $0.journalCopies != nil }) { return true }
-    guard let copies = state.withLock({ $0.journalCopies.take() }), logCopies?.journalDisks?.map(\.number) == copies.numbers else { return false }
+    guard let copies = state.withLock({ $0.journalCopies.take() }),
+      logCopies?.journalDisks?.map(\.number) == copies.numbers
+    else { return false }
     let end = end
     async let appended = append(to: copies)
     // The checkpoint reports a failure, or recovers from it.
@@ -88,7 +90,7 @@ final class Checkpointer: Sendable {
     await chunks.sync()
     let copies = isStored ? await logCopies?.copies(of: journal, from: mark) : nil
     state.withLock { state in
-      (state.succeeded, state.syncedOffset,  state.journalCopies) = (state.begun, mark.topic, copies)
+      (state.succeeded, state.syncedOffset, state.journalCopies) = (state.begun, mark.topic, copies)
       if isStored { state.completeMark = mark }
     }
   }

@@ -17,12 +17,15 @@ public struct JournalCopies: Sendable {
   private var position = 0
 
   /// - Parameter disks: they have all events and all content before the mark durably, so their former frames can be overwritten.
-  init?(of journal: Journal, from mark: Journal.Mark, on disks: [DiskInfo], in chunks: ChunkStore) async throws {
+  init?(of journal: Journal, from mark: Journal.Mark, on disks: [DiskInfo], in chunks: ChunkStore)
+    async throws
+  {
     guard let last = try await journal.topic.batch(at: mark.topic - 1) else { return nil }
     self.disks = try disks.map { try chunks.logCopy(on: $0.number) }
     anchor = LogEnd(last)
     numbers = disks.map(\.number)
-    capacity = disks.map { Int(clamping: $0.totalBytes / 64) }.reduce(DiskLogCopy.journalBytesMaximum, min) & ~4095
+    capacity =
+      disks.map { Int(clamping: $0.totalBytes / 64) }.reduce(DiskLogCopy.journalBytesMaximum, min) & ~4095
     var options = BatchReader.Options()
     (options.isolation, options.blockBytes) = (.written, 16 << 10)
     reader = try journal.partition.subscription(from: mark.journal, options: options)
@@ -38,7 +41,9 @@ public struct JournalCopies: Sendable {
     position += frame.count
     guard position <= capacity else { return false }
     try await withThrowingDiscardingTaskGroup { [disks] group in
-      for disk in disks { group.addTask { try await disk.writeJournal(frame, at: start, capacity: capacity) } }
+      for disk in disks {
+        group.addTask { try await disk.writeJournal(frame, at: start, capacity: capacity) }
+      }
     }
     return true
   }
@@ -60,8 +65,12 @@ public struct JournalCopies: Sendable {
   /// Returns the entries up to the first frame that is torn, damaged, or of another checkpoint.
   public static func parse(_ file: ByteBuffer) -> (anchor: LogEnd, entries: [JournalEntry])? {
     var (rest, anchor, entries) = (file, LogEnd?.none, [JournalEntry]())
-    while rest.count >= headerBytes, let found = LogEnd(parsing: rest.split(LogEnd.byteCount)), found == anchor ?? found {
-      let length = rest.split(4).withReadableBytes { Int(UInt32(bigEndian: $0.loadUnaligned(as: UInt32.self))) }
+    while rest.count >= headerBytes, let found = LogEnd(parsing: rest.split(LogEnd.byteCount)),
+      found == anchor ?? found
+    {
+      let length = rest.split(4).withReadableBytes {
+        Int(UInt32(bigEndian: $0.loadUnaligned(as: UInt32.self)))
+      }
       guard length <= rest.count, let intact = try? Self.entries(in: rest.split(length)) else { break }
       anchor = found
       entries += intact
@@ -83,7 +92,7 @@ public struct JournalCopies: Sendable {
 
   /// Adds the entries of the longest copy that continues the log to the journal. So a node whose data directory was lost gets all that was
   /// synced since the last checkpoint. Entries that the journal has already do no harm.
-  static func restore(from copies: [String: DiskLogCopy], to journal: Journal,  _ logger: Logger)
+  static func restore(from copies: [String: DiskLogCopy], to journal: Journal, _ logger: Logger)
     async throws
   {
     try await journal.flush()
@@ -100,7 +109,9 @@ public struct JournalCopies: Sendable {
     try await journal.flush()
   }
 
-  private static func entries(of copy: DiskLogCopy, continuing files: Partition) async throws -> [JournalEntry] {
+  private static func entries(of copy: DiskLogCopy, continuing files: Partition) async throws
+    -> [JournalEntry]
+  {
     guard let (anchor, entries) = try await copy.journal().flatMap(parse), let last = entries.last,
       last.next > (try await copy.logEnd()?.next ?? 0), anchor.next >= files.extent().first.value,
       try await files.contains(anchor)

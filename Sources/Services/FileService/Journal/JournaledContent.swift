@@ -39,7 +39,9 @@ struct JournaledContent {
   func store() async {
     if await chunks.storeDeferred() { return }
     do {
-      _ = try await service.map(chunks.failedStripes) { stripe throws(FileOperationError) in try await replace(stripe) }
+      _ = try await service.map(chunks.failedStripes) { stripe throws(FileOperationError) in
+        try await replace(stripe)
+      }
     } catch {
       // The health reports these stripes, and the next checkpoint tries again.
       service.logger.warning("storing small files failed", ["cause": .error(error)])
@@ -52,7 +54,8 @@ struct JournaledContent {
     }
     // A command whose outcome was unknown is in the tables after this.
     try await service.checkpointer.syncLog()
-    guard let listed = try await holder(of: stripe.fileID, index: stripe.index, version: stripe.version) else {
+    guard let listed = try await holder(of: stripe.fileID, index: stripe.index, version: stripe.version)
+    else {
       if !isOpen { service.garbage.add([stripe]) }
       return
     }

@@ -41,7 +41,8 @@ struct DamagedPartition {
     let journal = PartitionID(try id.topic.journal, 0)
     guard try files.exists(log / journal.directoryName) else { return }
     let repair = PartitionRepair(
-      try LogDirectory(path: log, files: files).partition(journal), options: PartitionRepair.Options(), time: time)
+      try LogDirectory(path: log, files: files).partition(journal), options: PartitionRepair.Options(),
+      time: time)
     if try repair.plan().issues.contains(where: { $0.severity == .damage }) { _ = try repair.run() }
   }
 

@@ -51,7 +51,9 @@ struct JournalSimulationTests {
     Issue.record("no crash has lost a file")
   }
 
-  @Test func `a small commit takes no sync, and fsync one on the data directory and on each of two disks`() async throws {
+  @Test func `a small commit takes no sync, and fsync one on the data directory and on each of two disks`()
+    async throws
+  {
     let syncs = LockedValue(0)
     let files = FaultyFileSystem(wrapping: SimulatedFileSystem(), random: SystemRandom()) { _ in
       syncs.withLock { $0 += 1 }
@@ -72,9 +74,12 @@ struct JournalSimulationTests {
 
   private func violation(seed: UInt64, bug: PlantedBug?) async throws -> String? {
     let history = try await record(seed: seed, bug: bug)
-    for image in history.images where bug != .ignoreJournalCopies || image.crash == .lossOfDataDirectoryAndDisk {
+    for image in history.images
+    where bug != .ignoreJournalCopies || image.crash == .lossOfDataDirectoryAndDisk {
       if image.crash == .lossOfDataDirectoryAndDisk {
-        for path in ["/log", "/disk\(1 + image.steps.upperBound % 3)"] { try image.files.removeTree(FilePath(path)) }
+        for path in ["/log", "/disk\(1 + image.steps.upperBound % 3)"] {
+          try image.files.removeTree(FilePath(path))
+        }
       }
       let found = try await withNode(on: image.files, after: image.crash, bug: bug) { service in
         var tree = Tree()
@@ -93,7 +98,9 @@ struct JournalSimulationTests {
   }
 
   private func record(seed: UInt64, bug: PlantedBug?) async throws -> History {
-    let (disk, random, history) = (SimulatedFileSystem(seed: seed), SeededRandom(seed: seed), LockedValue(History()))
+    let (disk, random, history) = (
+      SimulatedFileSystem(seed: seed), SeededRandom(seed: seed), LockedValue(History())
+    )
     @Sendable func crash() {
       history.withLock { history in
         let crash = Crash.allCases[Int(random.next(below: 3))]
@@ -102,7 +109,9 @@ struct JournalSimulationTests {
         history.images.append(Image(crash: crash, files: files, steps: first...history.trees.count - 1))
       }
     }
-    let files = FaultyFileSystem(wrapping: disk, random: random) { _ in if random.next(below: 10) == 0 { crash() } }
+    let files = FaultyFileSystem(wrapping: disk, random: random) { _ in
+      if random.next(below: 10) == 0 { crash() }
+    }
     try await withNode(on: files, after: nil, bug: bug) { service in
       let client = service.connect(as: UUID(high: 0, low: 1))
       var tree = Tree(uniqueKeysWithValues: Self.names.map { ($0, ByteBuffer($0)) })
@@ -112,10 +121,14 @@ struct JournalSimulationTests {
       files.faults.add(Self.beforeSyncs)
       defer { files.faults.removeAll() }
       for step in 1...12 {
-        let (name, length) = (Self.names[Int(random.next(below: 3))], [10, 5000, 5000, 70_000][Int(random.next(below: 4))])
+        let (name, length) = (
+          Self.names[Int(random.next(below: 3))], [10, 5000, 5000, 70_000][Int(random.next(below: 4))]
+        )
         let journal = service.checkpointer.journal
         // A torn entry must not pass for damage because its content looks like the next batch.
-        var content = try RecordBatch([Log.Record(value: ByteBuffer())], at: journal.partition.nextOffset.advanced(by: 1)).bytes
+        var content = try RecordBatch(
+          [Log.Record(value: ByteBuffer())], at: journal.partition.nextOffset.advanced(by: 1)
+        ).bytes
         content.append(repeating: UInt8(step), count: length + step)
         tree[name] = content
         history.withLock { [tree] in $0.trees.append(tree) }
@@ -136,12 +149,14 @@ struct JournalSimulationTests {
 
   /// The tables are new, as those of a follower lack all that is only in the journal.
   private func withNode<Output>(
-    on files: any FileSystem, after crash: Crash?, bug: PlantedBug?, _ body: (FileService) async throws -> Output
+    on files: any FileSystem, after crash: Crash?, bug: PlantedBug?,
+    _ body: (FileService) async throws -> Output
   ) async throws -> Output {
     let (folder, group, time) = (try TemporaryFolder(), try EventLoopGroup(), SystemTime())
     let pool = try BlockingPool(name: "test", threads: 2, queueLimit: 64)
     let disks = (1...3).map {
-      DiskConfiguration(number: DiskNumber($0), id: "disk\($0)", path: FilePath("/disk\($0)"), minFreeBytes: 1)
+      DiskConfiguration(
+        number: DiskNumber($0), id: "disk\($0)", path: FilePath("/disk\($0)"), minFreeBytes: 1)
     }
     let chunks = try ChunkStore(
       ChunkStoreConfiguration(nodeID: "node", clusterID: "cluster", disks: disks), files: files, pool: pool,
@@ -151,8 +166,10 @@ struct JournalSimulationTests {
       try await chunks.initialize(disk.number)
     }
     await chunks.checkDisks()
-    let copies = try Dictionary(uniqueKeysWithValues: disks.map { ($0.id, try chunks.logCopy(on: $0.number)) })
-    let log = try await EventLog.open(EventLog.Configuration(path: "/log"), files: files, pool: pool, time: time)
+    let copies = try Dictionary(
+      uniqueKeysWithValues: disks.map { ($0.id, try chunks.logCopy(on: $0.number)) })
+    let log = try await EventLog.open(
+      EventLog.Configuration(path: "/log"), files: files, pool: pool, time: time)
     let tables = ReadModelDirectory(FilePath(folder.path("tables")), files: LocalFileSystem())
     let engine = ProjectionEngine(ProjectionEngine.Configuration(readModels: tables), log: log, pool: pool)
     var untimed = TopicSettings()
@@ -169,7 +186,8 @@ struct JournalSimulationTests {
     let logCopies = try LogCopies(of: log, data: "/", on: chunks, group: group, time: time, logger: .disabled)
     let coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 32 << 10)
     let service = FileService(
-      FileService.Configuration(coding: coding), namespace: namespace, chunks: chunks, logCopies: logCopies, on: group,
+      FileService.Configuration(coding: coding), namespace: namespace, chunks: chunks, logCopies: logCopies,
+      on: group,
       time: time, logger: .disabled)
     try await service.start()
     let output = try await body(service)

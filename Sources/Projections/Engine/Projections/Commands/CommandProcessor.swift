@@ -92,7 +92,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
 
   init(
     _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionApplier<Decider>,
-    lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, overlaps: Bool, journal: Journal?, replicated: EventLog? = nil,
+    lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, overlaps: Bool, journal: Journal?,
+    replicated: EventLog? = nil,
     sharedPositions: SharedPositions? = nil, time: any TimeSource, random: any RandomSource, logger: Logger,
     metrics: ProjectionCounts, lastLoss: @escaping @Sendable () -> Int64
   ) {

@@ -30,10 +30,10 @@ struct LocalPartitionAppender: PartitionAppender {
 
   /// Appends, and calls `onWritten` once the events are written to the log's file, before the sync.
   func append(
-    _ events: [Record], at first: LogOffset,  onWritten: @escaping @Sendable () -> Void
+    _ events: [Record], at first: LogOffset, onWritten: @escaping @Sendable () -> Void
   ) async throws(LogError) {
     try await partition.append(
-      events, AppendOptions(expectedNext: first),  onWritten: onWritten)
+      events, AppendOptions(expectedNext: first), onWritten: onWritten)
   }
 
   func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError) {

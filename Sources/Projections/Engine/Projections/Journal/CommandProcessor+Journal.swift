@@ -136,7 +136,8 @@ extension CommandProcessor: Journal.Writer {
     if try await journal.endTransaction(commits: isExact), isExact,
       let last = journal.pending.withLock({ $0.all.last?.entry })
     {
-      follower.recordWritten(reached: last.next, time: last.batch.header.maxTimestamp, keepsSubscription: false)
+      follower.recordWritten(
+        reached: last.next, time: last.batch.header.maxTimestamp, keepsSubscription: false)
     } else {
       try await follower.catchUp()
     }

@@ -91,7 +91,9 @@ public final class Journal: Sendable {
 
   /// Deletes the entries before a mark. Their attachments must be durable elsewhere.
   public func trim(before mark: Mark) async throws(LogError) {
-    if try partition.extent().first < mark.journal { try await log.deleteRecords(in: id, before: mark.journal) }
+    if try partition.extent().first < mark.journal {
+      try await log.deleteRecords(in: id, before: mark.journal)
+    }
   }
 
   /// Passes the durable entries from an offset on to `body`.
@@ -101,7 +103,9 @@ public final class Journal: Sendable {
     let partition = try partition
     var subscription = try partition.subscription(from: max(LogOffset(start), partition.extent().first))
     while let batch = try await subscription.nextIfAny() {
-      for (offset, entry) in try JournalEntry.all(in: batch) where offset >= start { try await body(offset, entry) }
+      for (offset, entry) in try JournalEntry.all(in: batch) where offset >= start {
+        try await body(offset, entry)
+      }
     }
   }
 
@@ -141,7 +145,8 @@ public final class Journal: Sendable {
   }
 
   private func write(_ entry: JournalEntry, at offset: Int64) async throws(LogError) {
-    try await partition.append([entry.record], AppendOptions(expectedNext: LogOffset(offset)), waitsForSync: false)
+    try await partition.append(
+      [entry.record], AppendOptions(expectedNext: LogOffset(offset)), waitsForSync: false)
   }
 
   /// Makes the journal and the pending entries agree: after a start, a takeover, or a write or sync that has failed.
@@ -163,7 +168,8 @@ public final class Journal: Sendable {
     try await sync()
     // Damage costs a whole batch, so batches are small unless each of them takes a round of replication.
     let bytes = min(log.replicated == nil ? 8 << 10 : 512 << 10, topic.settings.batchBytesMaximum / 2)
-    for (first, events) in pending.withLock({ $0 }).appends(from: topic.nextOffset.value, bytesMaximum: bytes) {
+    for (first, events) in pending.withLock({ $0 }).appends(from: topic.nextOffset.value, bytesMaximum: bytes)
+    {
       try await topic.append(events, AppendOptions(expectedNext: LogOffset(first)), waitsForSync: false)
     }
     try await topic.sync(through: end)
@@ -225,7 +231,9 @@ public final class Journal: Sendable {
     if isBrief, let (tables, store) = transaction.value.open, !store.isShared {
       let result = await Result { () async throws(DatabaseError) in try await body(tables.reader) }
       if case .success(let output) = result { return output }
-      try await loop.runUncancelled { [self] () throws(EngineError) in _ = try await endTransaction(commits: false) }
+      try await loop.runUncancelled { [self] () throws(EngineError) in
+        _ = try await endTransaction(commits: false)
+      }
     }
     return try await loop.runUncancelled { [self] () throws(EngineError) -> Output in
       try await withTransaction { tables throws(EngineError) in

@@ -20,7 +20,9 @@ public struct JournalEntry: Sendable {
     batch = try RecordBatch(events, at: LogOffset(first))
     var records = batch.bytes
     let header = records.split(RecordBatchHeader.byteCount)
-    record = Record(key: header, value: records, headers: attachments.map { RecordHeader(key: Self.attachmentHeader, value: $0) })
+    record = Record(
+      key: header, value: records,
+      headers: attachments.map { RecordHeader(key: Self.attachmentHeader, value: $0) })
   }
 
   private init(parsing record: Record) throws(RecordError) {
@@ -35,7 +37,8 @@ public struct JournalEntry: Sendable {
   }
 
   /// Parses a batch of the journal, and returns the entries with their offsets there.
-  public static func all(in batch: RecordBatch) throws(RecordError) -> [(offset: Int64, entry: JournalEntry)] {
+  public static func all(in batch: RecordBatch) throws(RecordError) -> [(offset: Int64, entry: JournalEntry)]
+  {
     try batch.records().map { stored throws(RecordError) in
       (stored.offset, try JournalEntry(parsing: stored.record))
     }

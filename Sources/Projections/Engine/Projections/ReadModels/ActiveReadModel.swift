@@ -131,7 +131,9 @@ final class ActiveReadModel: Sendable {
     // Before the snapshot is taken, since the tables may catch up right after it.
     if !acceptsOutdated { try requireCurrent() }
     do {
-      if let journal, let output = try await journal.query(isBrief: isBrief, isScan: isScan, on: loop, body) { return output }
+      if let journal, let output = try await journal.query(isBrief: isBrief, isScan: isScan, on: loop, body) {
+        return output
+      }
     } catch {
       lifeCycle.note(error)
       guard case .database(let cause) = error else { throw .outdated(partitions[0], cause: error) }

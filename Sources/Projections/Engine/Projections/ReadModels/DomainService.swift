@@ -177,12 +177,14 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   ///   - isScan: true if the time of the query grows with the tables. Other queries may take turns with the commands.
   ///   - acceptsOutdated: true to read even tables that have failed to take events. A journal makes up for these events.
   public func read<Output: Sendable>(
-    atLeast position: ConsistencyToken? = nil, timeout: Duration = .seconds(2), isBrief: Bool = false, isScan: Bool = false,
+    atLeast position: ConsistencyToken? = nil, timeout: Duration = .seconds(2), isBrief: Bool = false,
+    isScan: Bool = false,
     acceptsOutdated: Bool = false,
     _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
     try await tables.read(
-      atLeast: position, timeout: timeout, isBrief: isBrief, isScan: isScan, acceptsOutdated: acceptsOutdated, body)
+      atLeast: position, timeout: timeout, isBrief: isBrief, isScan: isScan, acceptsOutdated: acceptsOutdated,
+      body)
   }
 
   /// Gives a follower's tables a moment to take the events of its own log, so that an operator sees the change just made.

@@ -274,7 +274,8 @@ public final class ProjectionEngine: Sendable {
       return try ActiveReadModel(
         storage, positions: positions,
         initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
-        gaps: check.gapRule, log: log, hasJournal: (projection as? any Domain)?.hasJournal == true, time: time)
+        gaps: check.gapRule, log: log, hasJournal: (projection as? any Domain)?.hasJournal == true, time: time
+      )
     } catch let failure {
       // The original error is more relevant.
       do {
@@ -327,7 +328,9 @@ public final class ProjectionEngine: Sendable {
     if let error = statuses.compactMap(\.lastError).first { return error }
     // A domain learns of a failed partition only with its next command.
     for partition in log.partitions
-    where statuses.contains(where: { $0.partition == partition.id || (try? $0.partition.topic.journal) == partition.id.topic }) {
+    where statuses.contains(where: {
+      $0.partition == partition.id || (try? $0.partition.topic.journal) == partition.id.topic
+    }) {
       switch partition.status {
       case .open: continue
       case .stopped(let error), .readOnly(let error): return .log(error)
