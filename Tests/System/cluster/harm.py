@@ -59,12 +59,10 @@ def kinds_of_files(data):
 
 
 @contextlib.contextmanager
-def changed_syncs(node, effect):
+def changed_syncs(node, effect, log="/dev/null"):
     """Changes each sync of a running node, as by `error=EIO` or `delay_exit=200ms`."""
     calls, pid = "fsync,fdatasync", node.process.pid
-    with subprocess.Popen(
-        ["strace", "-qqf", "-o/dev/null", f"-etrace={calls}", f"-einject={calls}:{effect}", f"-p{pid}"]
-    ) as tracer:
+    with subprocess.Popen(["strace", "-qqf", f"-o{log}", f"-etrace={calls}", f"-einject={calls}:{effect}", f"-p{pid}"]) as tracer:
         try:
             wait("the tracer", lambda: f"TracerPid:\t{tracer.pid}" in Path(f"/proc/{pid}/status").read_text())
             yield

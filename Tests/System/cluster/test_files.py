@@ -22,7 +22,7 @@ from ..clients.sync_client_peer import User
 from ..faults.test_flipped_bits import flip
 from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, read, write
 from ..files.packs import tear_chunk
-from ..files.test_small_files import UNPACKED, assert_cost_of_untar, in_new_directory, state, unpacking_elsewhere
+from ..files.test_small_files import UNPACKED, assert_cost_of_untar, in_new_directory, state, unpack, unpacking_elsewhere
 from ..harness import PATIENCE, ROOT, Process, free_port, run, wait
 from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
 from ..harness.disks import cut_power
@@ -31,6 +31,7 @@ from ..mount.programs import PROGRAMS
 from ..node.test_log_places import SyncClient
 from ..sync.accounts import IdentityProvider
 from .files import STRIPE, FilesCluster, credentials
+from .harm import changed_syncs
 from .test_faults import Hosts
 
 with_mounts = pytest.mark.needs("root", "fuse")
@@ -102,6 +103,22 @@ def test_a_snapshot_and_a_copy_with_patches_outlast_the_loss_of_the_leader(clust
     wait("the space", lambda: not cluster.leader().tables("files").execute("SELECT 1 FROM kept_stripes").fetchall())
     cluster.verify()
     assert_cost_of_untar(cluster.leader(), mount, cluster.folder)
+    assert_syncs_of_a_small_file(cluster.followers()[0], mount)
+
+
+def assert_syncs_of_a_small_file(node, mount):
+    """One sync on each node, although the node holds chunks of every file. Timers add some syncs."""
+    directory, log = in_new_directory(mount, "synced").parent, node.folder / "syncs"
+
+    def syncs(attempt):
+        before = read(log).count(b"sync(")
+        for number in range(3):
+            unpack(directory / f"{attempt}-{number}")
+        return read(log).count(b"sync(") - before
+
+    with changed_syncs(node, "delay_exit=1us", log):
+        # The first attempt has no lease yet.
+        assert any(0 < syncs(attempt) <= 3 and attempt for attempt in range(100))
 
 
 @with_mounts
