@@ -295,7 +295,7 @@ public struct FileAdministrator: FileAdministration {
       nodes: found.0.map { node in
         FileClusterStatus.Node(
           node, disks: found.1.filter { $0.node == node.id }.map(named), lastSeen: now, applied: applied)
-      }, redundancy: monitor.redundancy, progress: service.repairs.progress.withLock { $0 },
+      }, redundancy: monitor.redundancy, progress: service.maintenance.progress.withLock { $0 },
       repairBacklog: UInt64(service.knownDamage.list.all(.stripe).count))
   }
 

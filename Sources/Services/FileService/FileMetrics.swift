@@ -83,8 +83,8 @@ extension FileService {
     registry.gauge(
       "varve_files_pass_remaining_stripes", help: "Stripes that the running pass has yet to examine.",
       labels: ["activity"]
-    ) { [repairs] in
-      let progress = repairs.progress.withLock { $0 }
+    ) { [maintenance] in
+      let progress = maintenance.progress.withLock { $0 }
       let remaining = progress.map { $0.totalStripes - $0.examinedStripes } ?? 0
       return RepairProgress.Activity.allCases.map {
         ([$0.rawValue], $0 == progress?.activity ? Double(remaining) : 0)
@@ -101,15 +101,15 @@ extension FileService {
       read: value { $0.logCopies?.wanted ?? 0 })
     registry.gauge(
       "varve_files_snapshots", help: "Snapshots of the file system.",
-      read: value { $0.state.withLock { $0.snapshots.count } })
+      read: value { $0.maintenance.snapshots.withLock { $0.listed.count } })
     registry.gauge(
       "varve_files_last_snapshot_timestamp_seconds", help: "Time of the newest snapshot; 0 if there is none.",
-      read: value { Int($0.state.withLock { $0.snapshots.last?.seconds } ?? 0) })
+      read: value { Int($0.maintenance.snapshots.withLock { $0.listed.last?.seconds } ?? 0) })
     registry.gauge(
-      "varve_files_open", help: "Open files.", read: value { $0.state.withLock { $0.files.count } })
+      "varve_files_open", help: "Open files.", read: value { $0.openFiles.count })
     registry.gauge(
       "varve_files_buffered_bytes", help: "Written content in memory.",
-      read: value { $0.buffered.load(ordering: .relaxed) })
+      read: value { $0.openFiles.buffered.load(ordering: .relaxed) })
     registry.gauge(
       "varve_files_disk_online", help: "1 if the disk is online.", labels: ["disk"],
       read: byDisk { $0.state == .online ? 1 : 0 })

@@ -3,14 +3,58 @@ import Core
 import Database
 import Disk
 import FileInterface
-import Namespace
+public import Namespace
 import Observability
 import Runtime
+
+/// The facts about the start of the service.
+struct RunStart {
+  /// All changes before this time are synced, and all older chunks are those of earlier runs.
+  var started = Timestamp(nanoseconds: 0)
+  /// The end of the log after the start.
+  var startOffset: Int64 = 0
+  var followsCrash = false
+  var isOfRecoveredCluster = false
+}
 
 /// A single node records its starts and clean stops, since a crash may lose the end of the log, and leaks chunks.
 extension FileService {
   /// More names than a node makes in several minutes at full speed, and so between two syncs of its log.
   private static let unsyncedNumbersMaximum: UInt64 = 1 << 24
+
+  /// Takes over from the node's last run. Call it before clients connect.
+  ///
+  /// - Parameter isRecovery: true if the log may be a backup, or may have been restored from its copies.
+  public func start(isRecovery: Bool = false) async throws(FileOperationError) {
+    try await JournaledContent(self).load()
+    logCopies?.follow(policies)
+    await logCopies?.update()
+    try await continueClock()
+    try await beginRun(isRecovery: isRecovery)
+    try await beginServing()
+  }
+
+  /// Keeps the times and versions in chunks rising across a restart, since a salvage finds the newest content by them.
+  private func continueClock() async throws(FileOperationError) {
+    let last = try await read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.lastChange()
+    }
+    guard last.nanoseconds - time.wall.nanoseconds <= FileClock.lagNanosecondsMaximum else {
+      return logger.warning(
+        "files were changed in the future",
+        ["changed": .describing(last), "hint": "check the system's clock"])
+    }
+    clock.advance(past: last)
+    stripeIO.newVersion(after: UInt64(clamping: last.nanoseconds / 1000))
+  }
+
+  func beginServing() async throws(FileOperationError) {
+    let end = checkpointer.end
+    runStart.withLock { ($0.started, $0.startOffset) = (time.wall, end) }
+    let holders = try await read { queries throws(DatabaseError) in try await queries.lockHolders() }
+    gracePeriod.begin(awaiting: holders.filter { $0.version != LeaseTable.Holder.version })
+    leases.begin(with: holders.filter { $0.version == LeaseTable.Holder.version }, at: time.monotonic)
+  }
 
   func lastRun() async throws(FileOperationError) -> ServiceRun? {
     try await read { queries throws(DatabaseError) in try await queries.lastRun() }
@@ -37,7 +81,7 @@ extension FileService {
     await checkpointer.run()
     if hasLogFailed { await logCopies?.removeFailureMarks() }
     chunks.generation = generation
-    state.withLock { $0.followsCrash = hasCrashed }
+    runStart.withLock { $0.followsCrash = hasCrashed }
   }
 
   /// Ends the run. Call it after the last client has gone.

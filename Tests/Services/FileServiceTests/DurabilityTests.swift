@@ -99,7 +99,7 @@ import Testing
     try await fixture.withService { service in
       let client = service.connect(as: Self.client)
       let handle = try await write("file", with: client)
-      try await service.commit(#require(service.state.withLock { $0.files.values.first }))
+      try await service.commit(#require(service.openFiles.all.first))
       for disk in 1...failing {
         fixture.files.faults.add(
           FaultRule(.fail(.inputOutput), on: [.write], of: .inside(FilePath(fixture.disk(disk)))))

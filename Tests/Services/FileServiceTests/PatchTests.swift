@@ -95,7 +95,7 @@ struct PatchTests {
       try await files.flush(handle)
       await service.checkpoint()
       #expect(service.openFile(inode)?.withBuffer { $0.layers(of: 0, in: 0..<4096)?.count } == 2)
-      let version = service.newVersion(after: 0)
+      let version = service.stripeIO.newVersion(after: 0)
       try await files.write(ByteBuffer([3]), to: handle, at: UInt64(Self.stripeBytes))
       expected[Self.stripeBytes] = 3
       try await service.mergePatches(before: version)

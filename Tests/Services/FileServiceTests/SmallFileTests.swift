@@ -83,7 +83,7 @@ struct SmallFileTests {
       let files = service.connect(as: Self.client)
       for number in 0..<10 {
         #expect(try await files.content(of: "\(number)") == ByteBuffer("content \(number)"))
-        try await waitUntil { !service.isReadingAhead.load(ordering: .acquiring) }
+        try await waitUntil { !service.stripeIO.isReadingAhead.load(ordering: .acquiring) }
       }
       #expect(service.counters.cacheHits.load(ordering: .relaxed) == 7)
     }

@@ -201,7 +201,7 @@ private struct SnapshotRun {
       guard number(below: 3) == 0 else { continue }
       let old = service.location(of: next.stripe, in: next.file)
       let new = try await service.chunks.recode(
-        old, version: service.newVersion(after: old.version), stripeBytes: next.file.stripeBytes)
+        old, version: service.stripeIO.newVersion(after: old.version), stripeBytes: next.file.stripeBytes)
       #expect(try await Repairer(service).commit(FileStripe(new), replacing: next))
       service.garbage.add([old])
     }
@@ -311,12 +311,12 @@ struct SnapshotModelTests {
     try await FileServiceFixture().withService { service in
       try await service.createSnapshot("old")
       // The restoration waits for this when it takes its own snapshot.
-      await service.writeBack.lock()
+      await service.openFiles.writeBack.lock()
       async let report = SnapshotRestorer(service).restore("/", from: "old", to: nil) { _ in }
-      try await waitUntil { service.state.withLock { !$0.restoredSnapshots.isEmpty } }
+      try await waitUntil { service.maintenance.snapshots.withLock { !$0.beingRestored.isEmpty } }
       let error = await #expect(throws: FileOperationError.self) { try await service.deleteSnapshot("old") }
       #expect(error?.number == .busy)
-      service.writeBack.unlock()
+      service.openFiles.writeBack.unlock()
       _ = try await report
       try await service.deleteSnapshot("old")
     }

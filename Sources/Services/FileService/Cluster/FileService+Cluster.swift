@@ -35,8 +35,8 @@ extension FileService {
     let crashed = try await lastRun().flatMap { $0.isRunning ? $0.generation : nil }
     try await skipLostNumbers(hasCrashed: crashed != nil, isRecovery: mayLackEvents)
     if let crashed { _ = try await submit(.recordRun(ServiceRun(generation: crashed, isRunning: false))) }
-    state.withLock { $0.lastVersion = Self.firstVersionInCluster + UInt64(epoch) << Self.epochShift }
-    state.withLock { $0.isOfRecoveredCluster = mayLackEvents }
+    stripeIO.newVersion(after: Self.firstVersionInCluster + UInt64(epoch) << Self.epochShift)
+    runStart.withLock { $0.isOfRecoveredCluster = mayLackEvents }
     try await beginServing()
   }
 
@@ -63,7 +63,7 @@ extension FileService {
   /// Returns nil if there are too many such files, or if a lock of WebDAV is above, on or below `path`.
   package func writtenFiles(unlessLocked path: [ByteBuffer]?) -> [WrittenFile]? {
     if let path, !locks.paths.protecting(path, changesName: true, at: time.monotonic).isEmpty { return nil }
-    let written = state.withLock { Array($0.files.values) }.filter(\.isModified).map(\.attributes)
+    let written = openFiles.all.filter(\.isModified).map(\.attributes)
     guard written.count <= Self.writtenFilesMaximum else { return nil }
     return written.map {
       WrittenFile(inode: $0.inode.rawValue, size: $0.size, modifiedNanoseconds: $0.modified.nanoseconds)

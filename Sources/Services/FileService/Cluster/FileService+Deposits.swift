@@ -96,7 +96,8 @@ extension FileService {
         storedBytes: start == 0 ? nil : attributes.storedBytes + (number + 1) * bytes,
         sharesStripes: sharesStripes)
       return NewStripe(
-        fileID: file.fileID, folder: file.folder, index: start / bytes, version: newVersion(after: 0),
+        fileID: file.fileID, folder: file.folder, index: start / bytes,
+        version: stripeIO.newVersion(after: 0),
         offset: start,
         coding: coding, description: description)
     }

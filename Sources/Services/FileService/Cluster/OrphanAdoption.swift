@@ -71,8 +71,8 @@ struct OrphanAdoption {
   /// Returns false if the stripe needs no other chunks, or these do not give its content either.
   private func adopt(_ found: StoredStripe, as id: StripeID) async throws(FileOperationError) -> Bool {
     let name = StripeName(origin: found.fileID, index: found.index)
-    await service.repairs.relocating.lock(name)
-    defer { service.repairs.relocating.unlock(name) }
+    await service.maintenance.relocating.lock(name)
+    defer { service.maintenance.relocating.unlock(name) }
     guard let listed = try await service.stripe(id), listed.name == name,
       listed.stripe.version <= found.version,
       listed.stripe.checksum == found.checksum,

@@ -30,7 +30,7 @@ final class Checkpointer: Sendable {
   private let namespace: DomainService<NamespaceDomain>
   private let chunks: ChunkStore
   private let logCopies: LogCopies?
-  private let garbage: GarbageQueue
+  let garbage = GarbageQueue()
   private let logger: Logger
   private let state = LockedValue(State())
   /// Held during a sync. The callers that wait share the next one.
@@ -39,11 +39,11 @@ final class Checkpointer: Sendable {
 
   init(
     namespace: DomainService<NamespaceDomain>, chunks: ChunkStore, logCopies: LogCopies?,
-    garbage: GarbageQueue, logger: Logger
+    logger: Logger
   ) {
     guard let journal = namespace.journal else { preconditionFailure("the namespace has a journal") }
     (self.journal, self.namespace, self.chunks) = (journal, namespace, chunks)
-    (self.logCopies, self.garbage, self.logger) = (logCopies, garbage, logger)
+    (self.logCopies, self.logger) = (logCopies, logger)
   }
 
   var end: Int64 { journal.end }

@@ -49,9 +49,7 @@ struct JournaledContent {
   }
 
   private func replace(_ stripe: StoredStripe) async throws(FileOperationError) {
-    let isOpen = service.state.withLock { state in
-      state.wholeFiles[stripe.fileID] != nil || state.files.values.contains { $0.fileID == stripe.fileID }
-    }
+    let isOpen = service.openFiles.contains(id: stripe.fileID)
     // A command whose outcome was unknown is in the tables after this.
     try await service.checkpointer.syncLog()
     guard let listed = try await holder(of: stripe.fileID, index: stripe.index, version: stripe.version)

@@ -15,7 +15,7 @@ extension FileService {
   /// Returns the snapshots, the oldest first.
   public func snapshots() async throws(FileOperationError) -> [FileSnapshot] {
     let snapshots = try await read { queries throws(DatabaseError) in try await queries.snapshots() }
-    state.withLock { $0.snapshots = (snapshots.count, snapshots.last?.created) }
+    maintenance.snapshots.withLock { $0.listed = (snapshots.count, snapshots.last?.created) }
     return snapshots
   }
 
@@ -27,11 +27,11 @@ extension FileService {
     -> FileSnapshot
   {
     try FileSnapshot.checkName(name)
-    state.withLock { $0.snapshotsBeingTaken += 1 }
-    defer { state.withLock { $0.snapshotsBeingTaken -= 1 } }
+    maintenance.snapshots.withLock { $0.beingTaken += 1 }
+    defer { maintenance.snapshots.withLock { $0.beingTaken -= 1 } }
     try await recallAllLeases()
     try await commitOpenFiles()
-    let open = state.withLock { Set($0.files.keys.filter(\.isInSnapshot)) }
+    let open = Set(openFiles.all.map(\.inode).filter(\.isInSnapshot))
     _ = try await submit(.createSnapshot(name, schedule: schedule, openInodes: open))
     try await settle(snapshot: name)
     guard let created = try await snapshots().first(where: { $0.name == name }) else {
@@ -45,7 +45,7 @@ extension FileService {
   /// may have been opened to other users after that.
   private func commitOpenFiles() async throws(FileOperationError) {
     if let failure = await writeBackAll() { throw failure }
-    for file in state.withLock({ Array($0.files.values) }) {
+    for file in openFiles.all {
       await file.mutex.lock()
       defer { file.mutex.unlock() }
       if file.withBuffer({ $0.replacesContent }) { throw Self.tooFewDisks }
@@ -55,13 +55,13 @@ extension FileService {
   /// Deletes a snapshot. Its space comes back in the background.
   public func deleteSnapshot(_ name: String) async throws(FileOperationError) {
     // A pruning must remove no more rows than it has read.
-    await reclaiming.lock()
-    defer { reclaiming.unlock() }
+    await maintenance.reclaiming.lock()
+    defer { maintenance.reclaiming.unlock() }
     if isBeingRestored(name) {
       throw FileOperationError(
         .busy, "the snapshot \(name) is being restored: wait for that job, or cancel it")
     }
-    state.withLock { $0.needsPruning = true }
+    maintenance.snapshots.withLock { $0.needsPruning = true }
     _ = try await submit(.deleteSnapshot(name))
     try await settle(snapshot: name)
     _ = try await snapshots()
@@ -69,7 +69,7 @@ extension FileService {
   }
 
   private func isBeingRestored(_ name: String) -> Bool {
-    state.withLock { $0.restoredSnapshots.contains(name) }
+    maintenance.snapshots.withLock { $0.beingRestored.contains(name) }
   }
 
   private func settle(snapshot name: String) async throws(FileOperationError) {
@@ -98,14 +98,14 @@ extension FileService {
 
   /// Removes what only deleted snapshots had. The caller holds `reclaiming`.
   func pruneSnapshots() async {
-    guard state.withLock({ $0.needsPruning }) else { return }
+    guard maintenance.snapshots.withLock({ $0.needsPruning }) else { return }
     do {
       // Stripes come first, since a pruning removes all kinds of rows.
       for table in NamespaceQueries.KeptRows.allCases {
         var last = InodeNumber(0)
         while let next = try await prune(table, after: last) { last = next }
       }
-      state.withLock { $0.needsPruning = false }
+      maintenance.snapshots.withLock { $0.needsPruning = false }
     } catch {
       if !Task.isCancelled { logger.error("freeing the space of snapshots failed", ["cause": .error(error)]) }
     }

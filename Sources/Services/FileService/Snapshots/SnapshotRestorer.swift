@@ -39,11 +39,11 @@ public struct SnapshotRestorer: Sendable {
   public func restore(_ path: String, from name: String, to destination: String?, progress: (Report) -> Void)
     async throws(FileOperationError) -> Report
   {
-    service.state.withLock { $0.restoredSnapshots.append(name) }
+    service.maintenance.snapshots.withLock { $0.beingRestored.append(name) }
     defer {
-      service.state.withLock { state in
-        if let index = state.restoredSnapshots.firstIndex(of: name) {
-          state.restoredSnapshots.remove(at: index)
+      service.maintenance.snapshots.withLock { state in
+        if let index = state.beingRestored.firstIndex(of: name) {
+          state.beingRestored.remove(at: index)
         }
       }
     }

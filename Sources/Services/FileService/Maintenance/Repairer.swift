@@ -22,18 +22,6 @@ extension ListedStripe {
   var name: StripeName { StripeName(origin: origin.fileID, index: stripe.index) }
 }
 
-/// The state of a file service's repairs.
-final class RepairState: Sendable {
-  /// Held while chunks of a stripe are repaired, moved or encoded again. Several are taken in their order.
-  let relocating = KeyedMutex<StripeName>()
-  /// Nil unless a `Rebuilder` is at work.
-  let progress = LockedValue<RepairProgress?>(nil)
-  let redundancy = LockedValue(RedundancyMonitor.State())
-  let findings = LockedValue(StripeFindings())
-  /// Held while `redundancy` is computed.
-  let refreshing = AsyncMutex()
-}
-
 /// Changes the chunks of stripes without changing their content.
 ///
 /// Each change writes new chunks beside the old ones, syncs them, commits one event, and removes the old chunks only when that
@@ -41,7 +29,7 @@ final class RepairState: Sendable {
 struct Repairer: Sendable {
   let service: FileService
   var chunks: ChunkStore { service.chunks }
-  var state: RepairState { service.repairs }
+  var state: Maintenance { service.maintenance }
 
   init(_ service: FileService) { self.service = service }
 
@@ -149,7 +137,7 @@ struct Repairer: Sendable {
     defer { state.relocating.unlock(listed.name) }
     // The log refuses a write whose version is lower than the stripe's. So the version is drawn first: a write with a lower one
     // is then either still in the file's buffer or already in the tables, and later writes get higher ones.
-    let version = service.newVersion(after: old.version)
+    let version = service.stripeIO.newVersion(after: old.version)
     if try await hasUncommittedContent(listed.name) { return false }
     guard try await service.stripe(id)?.stripe == old else { return false }
     guard let after = try await write(version) else { return false }
@@ -166,7 +154,7 @@ struct Repairer: Sendable {
   func restore(_ content: ByteBuffer, of listed: ListedStripe) async throws(FileOperationError) -> Bool {
     await state.relocating.lock(listed.name)
     defer { state.relocating.unlock(listed.name) }
-    let version = service.newVersion(after: listed.stripe.version)
+    let version = service.stripeIO.newVersion(after: listed.stripe.version)
     if try await hasUncommittedContent(listed.name) { return false }
     let stored = try await write(content, of: listed, version: version)
     if try await commit(FileStripe(stored), replacing: listed) { return true }

@@ -42,9 +42,9 @@ extension FileService {
 
   /// Works until the task is cancelled. Each pass merges the patches that were there when the pass before it began.
   public func mergePatches(every interval: Duration) async {
-    var lastPass = newVersion(after: 0)
+    var lastPass = stripeIO.newVersion(after: 0)
     await PeriodicJob("files-merge", every: interval, time: time).run(logger: logger) {
-      try await mergePatches(before: exchange(&lastPass, with: newVersion(after: 0)))
+      try await mergePatches(before: exchange(&lastPass, with: stripeIO.newVersion(after: 0)))
     }
   }
 
@@ -56,7 +56,7 @@ extension FileService {
       !chunks.disks.contains(where: { $0.isFull(for: StripeIndex.patchedBytesMaximum) })
     {
       // Versions that this node has not reached are those of another cluster, or of a clock that was ahead.
-      let (after, young) = (last, version...max(version, newVersion(after: 0)))
+      let (after, young) = (last, version...max(version, stripeIO.newVersion(after: 0)))
       last = try await read(isBrief: false) { queries throws(DatabaseError) in
         try await queries.patchedStripe(after: after, ignoring: young)
       }

@@ -79,7 +79,7 @@ extension FileService {
 
   /// Has the open copies and files of snapshots look for their chunks again, since some of them have moved.
   func forgetSharedStripes() {
-    for file in state.withLock({ Array($0.files.values) }) { file.withBuffer { $0.forgetSharedStripes() } }
+    for file in openFiles.all { file.withBuffer { $0.forgetSharedStripes() } }
   }
 }
 

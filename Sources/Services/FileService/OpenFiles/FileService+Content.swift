@@ -19,7 +19,7 @@ extension FileService {
   }
 
   func perform(_ effects: WriteBuffer.Effects, of file: OpenFile) {
-    buffered.add(effects.dirtyBytes, ordering: .relaxed)
+    openFiles.buffered.add(effects.dirtyBytes, ordering: .relaxed)
     garbage.add(effects.garbage.map { file.location(of: $0) })
   }
 
@@ -61,7 +61,7 @@ extension FileService {
   /// Waits until a stripe of the file may be added to the buffers, and returns the bytes to release in `changing`.
   func admitChange(of file: OpenFile) async throws(FileOperationError) -> Int {
     let stripeBytes = file.coding.stripeBytes
-    try await changing.acquire(stripeBytes)
+    try await openFiles.changing.acquire(stripeBytes)
     return stripeBytes
   }
 
@@ -69,10 +69,10 @@ extension FileService {
   /// those of others.
   func limitBuffers(beforeWriting file: OpenFile) async throws(FileOperationError) {
     let maximum = configuration.bufferedBytesMaximum
-    if buffered.load(ordering: .relaxed) <= maximum { return }
+    if openFiles.buffered.load(ordering: .relaxed) <= maximum { return }
     try await commit(file)
-    if buffered.load(ordering: .relaxed) <= maximum / 2 { return }
-    if let error = await writeBackAll(), buffered.load(ordering: .relaxed) > maximum { throw error }
+    if openFiles.buffered.load(ordering: .relaxed) <= maximum / 2 { return }
+    if let error = await writeBackAll(), openFiles.buffered.load(ordering: .relaxed) > maximum { throw error }
   }
 
   /// Changes the size of a file. If chunks cannot be written, the file is as it was. If the log fails, the change stays in the
@@ -81,7 +81,7 @@ extension FileService {
     if size > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
     if size == 0 || file.withBuffer({ $0.awaitsContent }) { try await checkEmptying(file) }
     let admitted = try await admitChange(of: file)
-    defer { changing.release(admitted) }
+    defer { openFiles.changing.release(admitted) }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     await file.awaitStoring()
@@ -111,9 +111,9 @@ extension FileService {
     await file.awaitStoring()
     let now = clock.now()
     apply(to: file) { $0.truncate(to: 0, time: now) }
-    discarded.remove(file.inode)
+    openFiles.discarded.remove(file.inode)
     // If nothing is written, a later error would not reach the caller. A snapshot that has begun may have passed this file.
-    if namespace.refusal != nil || state.withLock({ $0.snapshotsBeingTaken > 0 }) {
+    if namespace.refusal != nil || maintenance.snapshots.withLock({ $0.beingTaken > 0 }) {
       try await commitLocked(file)
     }
   }
@@ -127,7 +127,7 @@ extension FileService {
     if file.withBuffer({ $0.awaitsContent }) { try await checkEmptying(file) }
     if !removes { try await checkSpace(for: range, of: file) }
     let admitted = try await admitChange(of: file)
-    defer { changing.release(admitted) }
+    defer { openFiles.changing.release(admitted) }
     if zeroes || removes { try await limitBuffers(beforeWriting: file) }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
@@ -223,13 +223,13 @@ extension FileService {
   private func storeInBackground(_ index: UInt64, of file: OpenFile) async throws(FileOperationError) {
     let bytes = file.withBuffer { $0.dirtyBytes(of: index) }
     let permits = min(1 + bytes / Self.bytesPerEncodingPermit, configuration.encodedStripesMaximum)
-    do { try await encoding.acquire(permits) } catch {
+    do { try await stripeIO.encoding.acquire(permits) } catch {
       throw FileOperationError(.interrupted)
     }
-    guard let content = take(index, of: file) else { return encoding.release(permits) }
+    guard let content = take(index, of: file) else { return stripeIO.encoding.release(permits) }
     group.next().spawn { [self] in
       await store(content, index, of: file)
-      encoding.release(permits)
+      stripeIO.encoding.release(permits)
     }
   }
 
@@ -262,7 +262,7 @@ extension FileService {
   ) async throws(FileOperationError) -> FileStripe {
     let layers = try await committedStripes(StripeIndex.base(of: index), of: file)
     let former = layers[index]
-    let proposed = newVersion(after: former?.origin == nil ? former?.version ?? 0 : 0)
+    let proposed = stripeIO.newVersion(after: former?.origin == nil ? former?.version ?? 0 : 0)
     let (attributes, coding, written) = file.withBuffer { ($0.attributes, $0.coding, $0.written) }
     let version =
       chunks.isInCluster ? proposed : file.withBuffer { $0.version(of: index, proposed: proposed) }
@@ -286,13 +286,7 @@ extension FileService {
       throw FileOperationError(error)
     }
     file.state.withLock { $0.unsynced[index] = unsynced }
-    let stored = FileStripe(unsynced.stripe)
-    if buffer.count < stripe.coding.stripeBytes {
-      // Programs that sync after every write will write here again.
-      var buffer = buffer
-      content.insert(buffer.slice(clamped: 0..<buffer.count), ContentCache.Key(file.location(of: stored)))
-    }
-    return stored
+    return FileStripe(unsynced.stripe)
   }
 
   /// Writes chunks. If the disks are full, deleted files give way.
@@ -300,18 +294,11 @@ extension FileService {
     async throws(ChunkError)
     -> UnsyncedStripe
   {
-    var buffer = buffer
-    if defers, let deferred = await chunks.deferWriting(buffer.slice(clamped: 0..<buffer.count), of: stripe) {
-      counters.writtenBytes.add(buffer.count, ordering: .relaxed)
-      return deferred
-    }
     var hasRemovedUnused = false
     while true {
-      let purges = state.withLock { $0.purges }
+      let purges = maintenance.purges.withLock { $0 }
       do {
-        let written = try await chunks.writeUnsynced(buffer.pieces, of: stripe)
-        counters.writtenBytes.add(buffer.count, ordering: .relaxed)
-        return written
+        return try await stripeIO.write(buffer, as: stripe, defers: defers)
       } catch {
         guard case .placement = error else { throw error }
         if !hasRemovedUnused && chunks.disks.contains(where: { $0.isFull(for: buffer.count) }) {
@@ -387,7 +374,7 @@ extension FileService {
       let grows = file.withBuffer { $0.replacesContent } ? old.size == 0 : old.size < end
       guard grows, old.links > 0 else { return }
       // From here on a sync or a rename would find nothing that fails to be stored.
-      discarded.add(file.inode, cause: .noSpace)
+      openFiles.discarded.add(file.inode, cause: .noSpace)
       let now = clock.now()
       apply(to: file) { $0.truncate(to: end, time: now) }
       try await commitLocked(file)
@@ -489,12 +476,12 @@ extension FileService {
   @discardableResult
   func writeBackAll(skipping skips: (inout WriteBuffer) -> Bool = { _ in false }) async -> FileOperationError?
   {
-    await writeBack.lock()
-    defer { writeBack.unlock() }
+    await openFiles.writeBack.lock()
+    defer { openFiles.writeBack.unlock() }
     var failure: FileOperationError?
     var hasCheckedDisks = false
-    for id in state.withLock({ Array($0.wholeFiles.keys) }) { await awaitWholeFile(id) }
-    for file in state.withLock({ Array($0.files.values) }) {
+    await openFiles.awaitRecording()
+    for file in openFiles.all {
       if file.withBuffer(skips) { continue }
       if file.withBuffer({ $0.awaitsContent }) {
         // A truncation writes no chunk, so it would succeed where the content that follows it cannot.

@@ -9,7 +9,6 @@ import Synchronization
 
 /// Reads of open files: from their buffers, the cache, or chunks.
 extension FileService {
-  private static let smallReadBytes = 32 << 10
   /// The stripes that one query finds, so that a sequential read needs few.
   private static let stripesPerQuery: UInt64 = 64
 
@@ -21,7 +20,7 @@ extension FileService {
     var (position, result) = (offset, ByteBuffer())
     // A program that reads on from its last read will want the rest of the stripe too.
     let isSmall =
-      file.state.withLock { exchange(&$0.readEnd, with: end) } != offset && count <= Self.smallReadBytes
+      file.state.withLock { exchange(&$0.readEnd, with: end) } != offset && count <= StripeIO.smallReadBytes
     while position < end {
       let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
       let length = Int(min(end - position, stripeBytes - UInt64(start)))
@@ -133,35 +132,14 @@ extension FileService {
     _ range: Range<Int>, of stripe: FileStripe, in file: OpenFile, isSmall: Bool
   ) async throws(FileOperationError) -> ByteBuffer {
     let location = file.location(of: stripe)
-    let key = ContentCache.Key(location)
-    func part(of bytes: ByteBuffer) -> ByteBuffer {
-      let clamped = range.clamped(to: 0..<bytes.count)
-      return bytes.slice(from: clamped.lowerBound, count: clamped.count).detached
-    }
-    func cachedPart() -> ByteBuffer? {
-      guard let bytes = content.value(key) else { return nil }
-      counters.cacheHits.add(1, ordering: .relaxed)
-      return part(of: bytes)
-    }
-    if let cached = cachedPart() { return cached }
-    try await loading.acquire(stripe.contentBytes)
-    defer { loading.release(stripe.contentBytes) }
-    // Another reader may have loaded it during the wait.
-    if let cached = cachedPart() { return cached }
     do {
-      // A short stripe costs no more than a piece of it.
-      let readsPart = isSmall && stripe.contentBytes > 2 * Self.smallReadBytes
-      let (bytes, damage) =
-        readsPart ? try await chunks.read(location, range: range) : try await chunks.read(location)
-      if !damage.isEmpty {
-        counters.degradedReads.add(1, ordering: .relaxed)
-        reportDamage(damage, of: location, in: file.inode)
-      }
-      counters.readBytes.add(bytes.count, ordering: .relaxed)
-      if readsPart { return bytes.detached }
-      content.insert(bytes, key)
+      let (bytes, damage) = try await stripeIO.read(range, of: location, isSmall: isSmall)
+      guard let damage else { return bytes }
+      if !damage.isEmpty { reportDamage(damage, of: location, in: file.inode) }
       if file.attributes.size <= ReadAhead.stripeBytesMaximum { readAhead(around: file.inode) }
-      return part(of: bytes)
+      return bytes
+    } catch .notRun(.cancelled) {
+      throw FileOperationError(.interrupted)
     } catch {
       try await confirmLeadership()
       logger.error(

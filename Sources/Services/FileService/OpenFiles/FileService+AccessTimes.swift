@@ -5,31 +5,38 @@ import Observability
 package import Runtime
 
 /// Access times wait in memory and are stored together, so that the first read of a file does not wait for the log.
+struct AccessTimes: Sendable {
+  fileprivate let waiting = LockedValue<[InodeNumber: Timestamp]>([:])
+  fileprivate let storing = AsyncMutex()
+
+  subscript(inode: InodeNumber) -> Timestamp? { waiting.withLock { $0[inode] } }
+}
+
 extension FileService {
   static let accessTimesMaximum = 256
 
   /// Sets the time of the last access, if that is due.
   func recordAccess(_ attributes: FileAttributes) async {
     var attributes = attributes
-    if let time = state.withLock({ $0.accessTimes[attributes.inode] }) { attributes.accessed = time }
+    if let time = accessTimes[attributes.inode] { attributes.accessed = time }
     if attributes.isAccessDue(at: clock.now()) { await recordAccess(to: attributes.inode) }
   }
 
   package func recordAccess(to inode: InodeNumber) async {
     let now = clock.now()
     openFile(inode)?.withBuffer { $0.recordAccess(at: now) }
-    let count = state.withLock { state in
-      state.accessTimes[inode] = now
-      return state.accessTimes.count
+    let count = accessTimes.waiting.withLock { waiting in
+      waiting[inode] = now
+      return waiting.count
     }
     if count >= Self.accessTimesMaximum { await storeAccessTimes() }
   }
 
   /// Stores the times that wait. Their commands share a few transactions.
   func storeAccessTimes() async {
-    await storingAccessTimes.lock()
-    defer { storingAccessTimes.unlock() }
-    let times = state.withLock { $0.accessTimes }.sorted { $0.value < $1.value }
+    await accessTimes.storing.lock()
+    defer { accessTimes.storing.unlock() }
+    let times = accessTimes.waiting.withLock { $0 }.sorted { $0.value < $1.value }
     do {
       _ = try await map(times) { inode, time throws(FileOperationError) in
         try await self.submit(.access(inode, at: time.nanoseconds))
@@ -38,8 +45,8 @@ extension FileService {
       // Reading goes on without the log.
       logger.debug("recording accesses failed", ["cause": .error(error)])
     }
-    state.withLock { state in
-      for (inode, time) in times where state.accessTimes[inode] == time { state.accessTimes[inode] = nil }
+    accessTimes.waiting.withLock { waiting in
+      for (inode, time) in times where waiting[inode] == time { waiting[inode] = nil }
     }
   }
 }

@@ -27,12 +27,8 @@ extension FileService {
       created: now, generation: 1)
     attributes.accessACL = access.acl
     let file = OpenFile(attributes, coding: coding, folder: folder(of: StoredInode(attributes)), isNew: true)
-    await file.mutex.lock()
-    state.withLock { $0.wholeFiles[id] = file }
-    defer {
-      state.withLock { $0.wholeFiles[id] = nil }
-      file.mutex.unlock()
-    }
+    await openFiles.beginRecording(file)
+    defer { openFiles.endRecording(file) }
     let provenance = Provenance.current
     return try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
       try await provenance.bind { () throws(FileOperationError) in
@@ -69,10 +65,4 @@ extension FileService {
     return content
   }
 
-  /// Waits until the chunks that `store` is writing for a file are in the tables, or given up.
-  func awaitWholeFile(_ id: UUID) async {
-    guard let file = state.withLock({ $0.wholeFiles[id] }) else { return }
-    await file.mutex.lock()
-    file.mutex.unlock()
-  }
 }

@@ -34,11 +34,11 @@ extension FileService {
   /// Call it when a small file has been read from its chunks. One group is loaded at a time.
   func readAhead(around inode: InodeNumber) {
     guard !inode.isInSnapshot, configuration.cachedBytesMaximum >= 16 << 20,
-      let inodes = state.withLock({ $0.readAhead.miss(inode) }),
-      !isReadingAhead.exchange(true, ordering: .acquiring)
+      let inodes = stripeIO.readAhead.withLock({ $0.miss(inode) }),
+      !stripeIO.isReadingAhead.exchange(true, ordering: .acquiring)
     else { return }
     group.next().spawn { [self] in
-      defer { isReadingAhead.store(false, ordering: .releasing) }
+      defer { stripeIO.isReadingAhead.store(false, ordering: .releasing) }
       do throws(FileOperationError) { try await load(inodes) } catch {
         logger.debug("reading ahead failed", ["cause": .error(error)])
       }
@@ -56,11 +56,6 @@ extension FileService {
         && file.size <= ReadAhead.stripeBytesMaximum
     }
     .map { location(of: $0.stripe, in: $0.file) }
-    _ = try await map(stripes.filter { content.value(ContentCache.Key($0)) == nil }) { [self] stripe in
-      // Errors and damage are left to the read that needs the stripe, which reports them.
-      guard let (bytes, damage) = try? await chunks.read(stripe), damage.isEmpty else { return }
-      counters.readBytes.add(bytes.count, ordering: .relaxed)
-      content.insert(bytes, ContentCache.Key(stripe))
-    }
+    _ = try await map(stripes) { [stripeIO] in await stripeIO.preload($0) }
   }
 }

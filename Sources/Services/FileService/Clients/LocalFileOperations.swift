@@ -98,7 +98,7 @@ public final class LocalFileOperations: FileOperations {
     }
     var rest = change
     rest.size = nil
-    if rest.accessed != nil, service.state.withLock({ $0.accessTimes[inode] != nil }) {
+    if rest.accessed != nil, service.accessTimes[inode] != nil {
       await service.storeAccessTimes()
     }
     // An open file knows its permissions, and the reply to the command has the rest.
@@ -207,7 +207,7 @@ public final class LocalFileOperations: FileOperations {
   {
     _ = try await existing(inode)
     if let file = service.openFile(inode) { try await service.commit(file) }
-    try service.discarded.report(inode)
+    try service.openFiles.discarded.report(inode)
     let attributes = try await service.change(.link(inode, name: name, in: directory, caller), by: id)
     publish(.name(name, in: directory), .inode(directory), .inode(inode))
     return service.current(attributes)
@@ -245,13 +245,13 @@ public final class LocalFileOperations: FileOperations {
   private func commitContent(of name: ByteBuffer, in directory: InodeNumber)
     async throws(FileOperationError)
   {
-    if service.state.withLock({ $0.files.isEmpty }) && service.discarded.isEmpty { return }
+    if service.openFiles.count == 0 && service.openFiles.discarded.isEmpty { return }
     let found = try await service.read { queries throws(DatabaseError) in
       try await queries.lookUp(name, in: directory)
     }
     guard let inode = found?.attributes.inode else { return }
     if let file = service.openFile(inode) { try await service.commit(file) }
-    try service.discarded.report(inode)
+    try service.openFiles.discarded.report(inode)
   }
 
   public func entries(
@@ -281,8 +281,8 @@ public final class LocalFileOperations: FileOperations {
     if node.kind != .file { throw FileOperationError(.invalid) }
     // In a cluster, a node that is away might have the folder.
     let folderPath = service.chunks.isInCluster ? nil : node.path
-    if folderPath != nil { await service.choosingFolder.lock() }
-    defer { if folderPath != nil { service.choosingFolder.unlock() } }
+    if folderPath != nil { await service.openFiles.choosingFolder.lock() }
+    defer { if folderPath != nil { service.openFiles.choosingFolder.unlock() } }
     let folder = if let folderPath { try await service.unusedFolder(for: folderPath) } else { "" }
     var inode: StoredInode
     do {
@@ -419,7 +419,7 @@ public final class LocalFileOperations: FileOperations {
     if bytes.isEmpty { return }
     let file = found.file
     let admitted = try await service.admitChange(of: file)
-    defer { service.changing.release(admitted) }
+    defer { service.openFiles.changing.release(admitted) }
     try await service.limitBuffers(beforeWriting: file)
     try await service.dropPrivileges(of: file, byRoot: found.isRoot)
     do {
@@ -472,7 +472,7 @@ public final class LocalFileOperations: FileOperations {
     state.withLock { $0.handles[handle]?.isFlushed = true }
     await service.writeIndex(of: found.file)
     try await JournaledContent(service).sync(found.file)
-    try service.discarded.report(found.file.inode)
+    try service.openFiles.discarded.report(found.file.inode)
   }
 
   public func close(_ handle: FileHandle) async throws(FileOperationError) {
@@ -504,7 +504,7 @@ public final class LocalFileOperations: FileOperations {
       } catch {
         failure = error
       }
-      failure = failure ?? service.discarded.error(of: inode)
+      failure = failure ?? service.openFiles.discarded.error(of: inode)
     }
     try await JournaledContent(service).sync()
     if let failure { throw failure }

@@ -159,10 +159,10 @@ public struct Rebuilder: Sendable {
     var page: ArraySlice<ListedStripe> = []
     totals.passes += 1
     service.logger.info("\(activity.rawValue) started")
-    defer { service.repairs.progress.withLock { $0 = nil } }
+    defer { service.maintenance.progress.withLock { $0 = nil } }
     while !totals.isInterrupted, let planner = plan() {
       if Task.isCancelled { throw FileOperationError(.interrupted) }
-      service.repairs.progress.withLock { [progress] in $0 = progress }
+      service.maintenance.progress.withLock { [progress] in $0 = progress }
       // Each job checks that its stripe is still as it was listed.
       if page.isEmpty { page = try await self.page(after: last)[...] }
       if page.isEmpty { break }

@@ -133,7 +133,7 @@ extension FileService {
     for policy in all {
       let coding: StripeCoding
       do { coding = try StripeCoding(policy.coding) } catch {
-        if state.withLock({ $0.ignoredPolicies.insert(policy.path).inserted }) {
+        if policyState.withLock({ $0.ignoredPolicies.insert(policy.path).inserted }) {
           logger.warning("policy ignored", ["path": .describing(policy.path), "cause": .error(error)])
         }
         continue
@@ -186,6 +186,60 @@ extension DomainService<TopologyDomain> {
       return try await read { tables throws(DatabaseError) in try await body(TopologyQueries(tables)) }
     } catch {
       throw FileOperationError(.inputOutput, "\(error)")
+    }
+  }
+}
+
+/// The policies of a service.
+struct PolicyState {
+  var policies: StoragePolicies
+  /// Rises whenever an open file may have got another policy.
+  var policyChanges = 0
+  /// Those of the cluster that files cannot have, so that each is logged once.
+  var ignoredPolicies: Set<ScopePath> = []
+}
+
+extension FileService {
+  /// Returns how new stripes of a file are stored: by its own policy, or by that of its directory, but with no less parity than
+  /// the file has.
+  func coding(of inode: StoredInode, isNew: Bool) async throws(FileOperationError) -> StripeCoding {
+    let (number, policies) = (inode.attributes.inode, policyState.withLock { $0.policies })
+    var coding = policies.standard
+    if !policies.scopes.isEmpty || !isNew {
+      let found = try await read { queries throws(DatabaseError) in
+        (
+          isNew ? nil : try await queries.extendedAttribute(StripeCoding.attribute, of: number),
+          policies.scopes.isEmpty ? nil : try await queries.path(of: number)
+        )
+      }
+      coding =
+        found.0.flatMap { StripeCoding(parsing: $0) } ?? found.1.map { policies.coding(of: $0) } ?? coding
+    }
+    if inode.attributes.storedBytes == 0 { return coding }
+    let first = try await read { queries throws(DatabaseError) in
+      try await queries.stripes(of: number, maximum: 1).first
+    }
+    return coding.keeping(parityChunks: first?.parityChunks ?? 0, on: chunks.disks.count)
+      .with(stripeBytes: inode.stripeBytes)
+  }
+
+  /// Gives a file that has stayed open the policy that its path has now. Its stripes keep their size.
+  func refreshPolicy(of file: OpenFile) async throws(FileOperationError) {
+    let changes = policyState.withLock { $0.policyChanges }
+    if file.state.withLock({ $0.policyChanges == changes || $0.buffer.request.creation != nil }) { return }
+    let policy = try await coding(of: try await inode(file.inode), isNew: false)
+    file.state.withLock { file in
+      file.buffer.adopt(policy.with(stripeBytes: file.buffer.coding.stripeBytes))
+      file.policyChanges = changes
+    }
+  }
+
+  /// The policies for new stripes.
+  public var policies: StoragePolicies {
+    get { policyState.withLock { $0.policies } }
+    set {
+      policyState.withLock { if exchange(&$0.policies, with: newValue) != newValue { $0.policyChanges += 1 } }
+      logCopies?.follow(newValue)
     }
   }
 }

@@ -28,13 +28,13 @@ extension FileAdministrator {
     // In a cluster no change that has returned can be lost.
     if service.chunks.isInCluster { return nil }
     return LogMark(
-      start: service.state.withLock { $0.startOffset }, synced: service.checkpointer.syncedOffset,
+      start: service.runStart.withLock { $0.startOffset }, synced: service.checkpointer.syncedOffset,
       end: service.checkpointer.end, time: service.time.wall.milliseconds)
   }
 
   public func isDurable(_ mark: LogMark) async throws(FileOperationError) -> Bool {
     // Each start ends with a sync, so the events that it has found are durable.
-    let (check, start) = (MarkCheck(mark: mark), service.state.withLock { $0.startOffset })
+    let (check, start) = (MarkCheck(mark: mark), service.runStart.withLock { $0.startOffset })
     guard mark.end < start, let partition = service.namespace.positions.first?.partition else { return false }
     do {
       // Without the events nothing proves it.

@@ -51,7 +51,7 @@ public struct StripeSurvey: Sendable {
     let monitor = RedundancyMonitor(service)
     try await monitor.refresh(isExact: isExact)
     (self.service, groups, rules, disks) = (service, monitor.groups, monitor.rules, service.chunks.disks)
-    (redundancy, progress) = (monitor.redundancy, service.repairs.progress.withLock { $0 })
+    (redundancy, progress) = (monitor.redundancy, service.maintenance.progress.withLock { $0 })
   }
 
   /// The number of stripes of each health.

@@ -146,8 +146,8 @@ package struct StripeBackup: Sendable {
     -> [String]
   {
     // Otherwise deleted files would expire while their stripes are written.
-    await service.reclaiming.lock()
-    defer { service.reclaiming.unlock() }
+    await service.maintenance.reclaiming.lock()
+    defer { service.maintenance.reclaiming.unlock() }
     try await service.skipLostNumbers(hasCrashed: false, isRecovery: true)
     var (last, incomplete) = (StripeID.start, Set<InodeNumber>())
     // The former and the new versions. A stripe that files share is written once, and changes in all of them.
@@ -161,7 +161,7 @@ package struct StripeBackup: Sendable {
             guard let bytes = try await content(old) else { return listed.id.inode }
             guard written.withLock({ $0.insert(ContentCache.Key(old)).inserted }) else { return nil }
             let new = try await Repairer(service).write(
-              bytes, of: listed, version: service.newVersion(after: old.version))
+              bytes, of: listed, version: service.stripeIO.newVersion(after: old.version))
             // The decider compares the checksums of the two versions.
             _ = try await service.submit(
               .moveStripe(FileStripe(new), replacing: old.version, origin: old.fileID))
@@ -194,7 +194,7 @@ package struct StripeBackup: Sendable {
     -> (restored: Int, lost: [String])
   {
     await service.chunks.checkDisks()
-    if service.state.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(service).run() }
+    if service.runStart.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(service).run() }
     let suspects = damagedFiles
     var (last, restored, lost) = (StripeID.start, Set<String>(), Set<String>())
     while case let batch = try await service.batch(after: last), let end = batch.last {

@@ -52,11 +52,11 @@ extension FileService {
   /// Returns the latest findings, without the damage of stripes that have been replaced or removed since.
   public func findings() async throws(FileOperationError) -> [StripeID: StripeFindings.Entry] {
     try await dropOutdatedFindings()
-    return repairs.findings.withLock { $0.entries }
+    return maintenance.findings.withLock { $0.entries }
   }
 
   private func dropOutdatedFindings() async throws(FileOperationError) {
-    let open = repairs.findings.withLock { $0.entries }.filter { $0.value.rank > 0 }
+    let open = maintenance.findings.withLock { $0.entries }.filter { $0.value.rank > 0 }
     if open.isEmpty { return }
     let outdated = try await read(isBrief: false) { queries throws(DatabaseError) in
       var outdated: [StripeID] = []
@@ -65,7 +65,7 @@ extension FileService {
       }
       return outdated
     }
-    repairs.findings.withLock { findings in
+    maintenance.findings.withLock { findings in
       for id in outdated where findings.entries[id]?.time == open[id]?.time { findings.entries[id] = nil }
     }
   }

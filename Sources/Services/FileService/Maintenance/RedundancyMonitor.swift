@@ -87,7 +87,7 @@ public struct RedundancyMonitor: Sendable {
   private static let sample = (places: 8, stripesEach: 32)
 
   private let service: FileService
-  private var state: LockedValue<State> { service.repairs.redundancy }
+  private var state: LockedValue<State> { service.maintenance.redundancy }
 
   public init(_ service: FileService) { self.service = service }
 
@@ -103,7 +103,7 @@ public struct RedundancyMonitor: Sendable {
       return "are being examined"
     }
     if hasUnlistedDamage { return "have more damage than the list holds, and are being scrubbed" }
-    return byNodes.summary(redundancy, service.repairs.progress.withLock { $0 })
+    return byNodes.summary(redundancy, service.maintenance.progress.withLock { $0 })
   }
 
   /// The stripes of a cluster that the loss of one node may make unreadable.
@@ -199,8 +199,8 @@ public struct RedundancyMonitor: Sendable {
   ///
   /// - Parameter isExact: also counts the latest writes, however many stripes there are.
   func refresh(isExact: Bool) async throws(FileOperationError) {
-    await service.repairs.refreshing.lock()
-    defer { service.repairs.refreshing.unlock() }
+    await service.maintenance.refreshing.lock()
+    defer { service.maintenance.refreshing.unlock() }
     service.recordFailedDisks()
     try await findEmptiedDisks()
     let (before, conditions) = (state.withLock { $0 }, conditions)

@@ -83,7 +83,7 @@ public struct Scrubber: Sendable {
 
   /// Orphans come from a crash or a failover, and from requests to a disk that did not respond. Disks arrive after each of these.
   private func collectAfterArrivals() async {
-    let mayHaveOrphans = service.chunks.isInCluster || service.state.withLock { $0.followsCrash }
+    let mayHaveOrphans = service.chunks.isInCluster || service.runStart.withLock { $0.followsCrash }
     var collected = mayHaveOrphans ? 0 : service.chunks.diskArrivals
     let job = PeriodicJob("files-orphans", every: min(policy.quickInterval, Self.delayMaximum), time: time)
     await job.run(logger: service.logger) {

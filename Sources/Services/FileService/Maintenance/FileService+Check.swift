@@ -42,7 +42,9 @@ extension FileService {
     // The check covers the latest changes. The health reports a log that fails.
     await JournaledContent(self).store()
     _ = try? await checkpointer.syncLog()
-    if options.repairs && state.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(self).run() }
+    if options.repairs && runStart.withLock({ $0.isOfRecoveredCluster }) {
+      try await OrphanAdoption(self).run()
+    }
     if let logCopies, only == nil {
       for issue in try await logCopies.check(reads: options.depth != .quick, repairs: options.repairs) {
         await add(issue)
@@ -149,7 +151,7 @@ extension FileService {
     }
     return batch.map { listed in
       let issues = issues[listed.id] ?? []
-      self.repairs.findings.withLock {
+      self.maintenance.findings.withLock {
         $0.record(issues, of: listed.id, listed.stripe, depth, at: time.wall)
       }
       return issues
@@ -283,7 +285,7 @@ extension FileService {
   ) async throws(FileOperationError) {
     let latest = time.wall.nanoseconds - Int64(configuration.scrub.orphanAge.wholeNanoseconds)
     await removeUnused()
-    let started = state.withLock { $0.started }
+    let started = runStart.withLock { $0.started }
     try await scanUnnamedChunks(pace: pace) { chunk, disk throws(FileOperationError) in
       let isLeak = removal != .none && isOfOwnGeneration(chunk)
       let collects = chunks.isInCluster ? removal != .none : isLeak && chunk.modified < started
@@ -332,7 +334,7 @@ extension FileService {
   {
     // A chunk with a damaged header is reported with its stripe, if it has one.
     guard let fileID = chunk.fileID else { return nil }
-    await awaitWholeFile(fileID)
+    await openFiles.awaitRecording(of: fileID)
     let file = try await read { queries throws(DatabaseError) in
       try await queries.inode(withID: fileID)
     }
@@ -345,8 +347,8 @@ extension FileService {
     }
     // A repair may write a chunk of this name.
     let name = StripeName(origin: fileID, index: id.index)
-    await repairs.relocating.lock(name)
-    defer { repairs.relocating.unlock(name) }
+    await maintenance.relocating.lock(name)
+    defer { maintenance.relocating.unlock(name) }
     var isRemoved = removal == .all
     if let listed = try await read({ queries throws(DatabaseError) in try await queries.stripe(of: chunk) }) {
       if listed.stripe.names(chunk) { return nil }

@@ -266,16 +266,21 @@ extension FileService {
     try requireSpaceInLog()
     var attributes = planned
     attributes.generation = 0
-    let policyChanges = state.withLock { $0.policyChanges }
+    let policyChanges = policyState.withLock { $0.policyChanges }
     let file = OpenFile(
       attributes, coding: try await coding(of: new.name, in: new.directory),
       folder: folder(of: StoredInode(planned)),
       isNew: true)
     file.state.withLock {
-      ($0.handles, $0.policyChanges, $0.buffer.request.creation) = (1, policyChanges, new)
+      ($0.policyChanges, $0.buffer.request.creation) = (policyChanges, new)
     }
-    await file.mutex.lock()
-    state.withLock { ($0.files[file.inode], $0.wholeFiles[file.fileID]) = (file, file) }
+    await openFiles.beginRecording(file)
+    let known = openFiles.addHandle(of: file.inode) { _ in file }
+    guard known === file else {
+      openFiles.endRecording(file)
+      try await close(known, commits: false)
+      throw FileOperationError(.exists, "the number \(file.inode) is in use")
+    }
     var failure: FileOperationError?
     do {
       if !content.isEmpty { try await write(content, to: file, at: 0) }
@@ -287,8 +292,7 @@ extension FileService {
       apply(to: file) { $0.close() }
     }
     file.withBuffer { $0.request.creation = nil }
-    state.withLock { $0.wholeFiles[file.fileID] = nil }
-    file.mutex.unlock()
+    openFiles.endRecording(file)
     guard let failure else { return file }
     try await close(file)
     throw failure

@@ -38,8 +38,8 @@ extension FileService {
   /// Removes deleted files whose time has passed, deleted snapshots, and chunks that nothing refers to. While the disks have no space for a new
   /// stripe, younger files go too.
   public func removeUnused() async {
-    await reclaiming.lock()
-    defer { reclaiming.unlock() }
+    await maintenance.reclaiming.lock()
+    defer { maintenance.reclaiming.unlock() }
     await removeExpiredFiles()
     await pruneSnapshots()
     await checkpointer.run()
@@ -69,7 +69,7 @@ extension FileService {
 
   /// Returns a folder that no file has. The caller holds `choosingFolder`.
   func unusedFolder(for path: String) async throws(FileOperationError) -> String {
-    let used = Set(state.withLock { Array($0.files.values) }.map(\.folder))
+    let used = Set(openFiles.all.map(\.folder))
     do { return try await chunks.unusedFolder(for: path, except: used) } catch {
       throw FileOperationError(error)
     }
@@ -133,9 +133,9 @@ extension FileService {
   ///
   /// - Parameter purges: their number before the failed attempt. The space of one purge serves all writers that wait.
   func makeSpace(forStripeOf bytes: Int, after purges: Int) async -> Bool {
-    await reclaiming.lock()
-    defer { reclaiming.unlock() }
-    if state.withLock({ $0.purges != purges }) { return true }
+    await maintenance.reclaiming.lock()
+    defer { maintenance.reclaiming.unlock() }
+    if maintenance.purges.withLock({ $0 != purges }) { return true }
     guard chunks.disks.contains(where: { $0.isFull(for: bytes) }) else { return false }
     return await purge(forStripesOf: bytes)
   }
@@ -171,7 +171,7 @@ extension FileService {
     }
     await checkpointer.run()
     await chunks.checkDisks()
-    state.withLock { $0.purges += 1 }
+    maintenance.purges.withLock { $0 += 1 }
     return true
   }
 
@@ -195,7 +195,7 @@ extension FileService {
   private func closedDeletedFiles(until time: Int64) async throws(FileOperationError) -> [DeletedFile] {
     // Even a single disk that has been away since the start may know that a file of an earlier run was restored.
     let start =
-      logCopies?.unconfirmedDisks.isEmpty == false ? state.withLock { $0.started.milliseconds } : .min
+      logCopies?.unconfirmedDisks.isEmpty == false ? runStart.withLock { $0.started.milliseconds } : .min
     return try await read { queries throws(DatabaseError) in
       try await queries.deletedFiles(from: start, until: time, maximum: Self.deletedFilesPerPage)
     }.filter { openFile($0.inode) == nil }
