@@ -169,6 +169,10 @@ public struct DiskLogCopy: Sendable {
     try await disk.run(.read) { _ throws(FileError) in try directory.journal() }
   }
 
+  public func removeJournal() async throws(ChunkError) {
+    try await disk.run(.change) { _ throws(FileError) in try directory.removeJournal() }
+  }
+
   /// Writes to the copy of the journal durably. A write at 0 first gives the file its `capacity`.
   public func writeJournal(_ bytes: ByteBuffer, at position: Int, capacity: Int) async throws(ChunkError) {
     let isInPlace = try await disk.run(.change, bytes: bytes.count) { _ throws(FileError) in
@@ -319,6 +323,11 @@ public struct LogCopyDirectory: Sendable {
   func journal() throws(FileError) -> ByteBuffer? {
     try FileError.nilIfNotFound { () throws(FileError) in
       try files.contents(of: path / Self.journalName, bytesMaximum: DiskLogCopy.journalBytesMaximum)
+    }
+  }
+
+  func removeJournal() throws(FileError) {
+    _ = try FileError.nilIfNotFound { () throws(FileError) in try files.removeDurably(path / Self.journalName)
     }
   }
 

@@ -78,11 +78,13 @@ final class Checkpointer: Sendable {
   }
 
   /// Makes a checkpoint: all that was committed becomes durable in the log, its copies and the chunks.
-  func sync() async throws(FileOperationError) {
+  ///
+  /// - Parameter erases: also removes the former entries from the disks, where they otherwise stay until they are overwritten.
+  func sync(erases: Bool = false) async throws(FileOperationError) {
     let running = state.withLock { $0.begun }
     await syncing.lock()
     defer { syncing.unlock() }
-    if state.withLock({ $0.succeeded > running }) { return }
+    if !erases && state.withLock({ $0.succeeded > running }) { return }
     state.withLock { ($0.begun, $0.journalCopies) = ($0.begun + 1, nil) }
     let mark = try await syncLog()
     let isStored = await chunks.storeDeferred()
@@ -92,6 +94,11 @@ final class Checkpointer: Sendable {
     state.withLock { state in
       (state.succeeded, state.syncedOffset, state.journalCopies) = (state.begun, mark.topic, copies)
       if isStored { state.completeMark = mark }
+    }
+    for disk in chunks.disks where erases && copies != nil && disk.state == .online {
+      do { try await chunks.logCopy(on: disk.number).removeJournal() } catch {
+        throw FileOperationError(error)
+      }
     }
   }
 
@@ -122,7 +129,7 @@ final class Checkpointer: Sendable {
       unheld = try await self.unheld(entries)
       try await sync()
     } catch {
-      if !Task.isCancelled {
+      if !Task.isCancelled && error.number != .interrupted {
         logger.error("syncing the disks failed", ["cause": .describing(error)])
       }
       return garbage.add(entries)

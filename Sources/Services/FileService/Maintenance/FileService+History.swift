@@ -9,7 +9,7 @@ extension FileService: HistoryDependent {
     if chunks.isInCluster { return }
     // A start compares the log with its copies by their events, so one event has to remain.
     if checkpointer.end <= offset.value { _ = try await submit(.skipNumbers(count: 1, next: 0)) }
-    try await checkpointer.sync()
+    try await checkpointer.sync(erases: true)
     try await logCopies?.release(before: offset)
   }
 }

@@ -42,7 +42,11 @@ final class DepositedUpload: Sendable {
   var body: ClusterFilesHandler.Body {
     var fields = HTTPFields()
     fields.append(Self.field, "\(length)")
-    return (fields: fields, next: { try await self.nextLine(&$0) }, stop: { self.stop() })
+    return (
+      fields: fields,
+      next: { try await self.nextLine(&$0) },
+      stop: { self.stop() }
+    )
   }
 
   private func stop() {
