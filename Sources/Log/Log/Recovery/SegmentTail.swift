@@ -39,7 +39,7 @@ struct SegmentTail {
   static func isTorn(_ range: Range<Int>, offset: Int64, in file: File) throws(FileError) -> Bool {
     var bytes = SegmentFileReader(file, count: try file.status().bytes)
     var (start, limit) = (range.lowerBound, range.upperBound)
-    // What looks like the next batch may be a value within this one.
+    // The bytes that look like the next batch may be a value within this batch.
     if let header = BatchDetector.header(try bytes.window(at: start, minimum: RecordBatchHeader.byteCount)),
       header.baseOffset == offset, try DamagedBatch(at: start, in: &bytes)?.verifiedBytes(in: &bytes) == nil
     {

@@ -7,7 +7,7 @@ import Synchronization
 /// Reads and writes the content of single stripes, through a cache and within limits of memory. It knows neither files nor tables.
 ///
 /// 1. A version of a stripe never gets other content, so the cache needs no invalidation.
-/// 2. Whoever holds memory of `loading` waits for nothing but the disks.
+/// 2. A read that holds memory of `loading` waits for nothing but the disks.
 final class StripeIO: Sendable {
   static let smallReadBytes = 32 << 10
 

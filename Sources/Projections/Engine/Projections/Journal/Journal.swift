@@ -89,7 +89,7 @@ public final class Journal: Sendable {
     try await partition.sync(through: pending.withLock { $0.known })
   }
 
-  /// Deletes the entries before a mark. Their attachments must be durable elsewhere.
+  /// Deletes the entries before a mark. Their attachments must be durable in another place.
   public func trim(before mark: Mark) async throws(LogError) {
     if try partition.extent().first < mark.journal {
       try await log.deleteRecords(in: id, before: mark.journal)
