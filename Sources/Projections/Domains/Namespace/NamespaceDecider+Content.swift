@@ -32,13 +32,12 @@ extension NamespaceDecider {
       if attributes.storedBytes == 0 || removedRanges.contains(where: { $0.contains(indexes.lowerBound) }) {
         return false
       }
-      let found = try await read { queries throws(DatabaseError) in
-        try await queries.stripes(of: inode, in: indexes, maximum: 1)
-      }
-      if found.isEmpty { return false }
-      storedBytes -= try await read { queries throws(DatabaseError) in
+      let bytes = try await read { queries throws(DatabaseError) in
         try await queries.storedBytes(of: inode, in: indexes)
       }
+      // No stripe is empty.
+      if bytes == 0 { return false }
+      storedBytes -= bytes
       removedRanges.append(indexes)
       return true
     }

@@ -88,14 +88,6 @@ extension NamespaceEvent {
   }
 }
 
-extension Varve_Files_V1_ContentWritten {
-  /// The indexes of all stripes and patches that the event removes before it adds its own.
-  public var removedRanges: [Range<UInt64>] {
-    (hasRemovedFrom ? StripeIndex.ranges(from: removedFrom) : []) + removed.map(StripeIndex.range(of:))
-      + unpatched.map { StripeIndex.patches(of: $0) }
-  }
-}
-
 /// The projector of the file system's events.
 struct NamespaceProjector {
   let tables: TableWriter
@@ -176,9 +168,12 @@ struct NamespaceProjector {
       event.modifiedNs, event.isMerge ? nil : nanoseconds, event.hasMode ? event.mode : nil,
       event.isMerge ? 0 : 1)
     try count(1, inode)
-    for indexes in event.removedRanges + event.replaced.map({ StripeIndex.range(of: $0.index) }) {
-      try removeStripes(indexes, of: inode)
+    if event.hasRemovedFrom {
+      for indexes in StripeIndex.ranges(from: event.removedFrom) { try removeStripes(indexes, of: inode) }
     }
+    for index in event.removed { try removeStripes(StripeIndex.range(of: index), of: inode) }
+    for index in event.unpatched { try removeStripes(StripeIndex.patches(of: index), of: inode) }
+    for stripe in event.replaced { try removeStripes(StripeIndex.range(of: stripe.index), of: inode) }
     for stripe in event.stripes { try put(FileStripe(stored: stripe), of: inode) }
   }
 

@@ -49,10 +49,8 @@ extension NamespaceDecider {
     let renamed = try await rename(names, .root, ofNew: written.attributes)
     guard case .accepted(let last, var reply) = renamed else { return renamed }
     reply.attributes = changed(written.attributes).message
-    let events = (created.events + owned.events + extended + written.events).map {
-      NewEvent($0.at(now.nanoseconds), about: EventKey.inode(attributes.inode.rawValue))
-    }
-    return .accepted(events + last, reply: reply)
+    let first = created.events + owned.events + extended + written.events
+    return .accepted(events(of: (first, attributes), about: attributes.inode) + last, reply: reply)
   }
 
   /// The events that give a new inode the `user.` attributes of the file that it replaces, among them WebDAV's dead properties.
