@@ -13,7 +13,7 @@ extension ChunkStore {
     state.withLock { $0.disks }.values.compactMap { $0 as? LocalChunkDisk }
   }
 
-  /// Reclaims the space of removed chunks, and moves small ones into packs. Call it about every second, from one task.
+  /// Reclaims the space of removed chunks, and writes indexes and locators. Call it about every second, from one task.
   public func maintainPacks() async throws(ChunkError) {
     try await LocalChunkDisk.maintainPacks(of: localDisks)
   }

@@ -424,8 +424,7 @@ final class LocalChunkDisk: ChunkDisk {
           {
             return .taken(by: header.fileID)
           }
-          // Not while it is being moved into a pack, which ends by removing whatever has this path.
-          _ = try packs.withWriter { _ throws(FileError) in try unsynced.remove(path, in: files) }
+          try unsynced.remove(path, in: files)
           replaces = true
         } else if error.isNotFound, name.hasOwnFolder {
           createsFolder = true
@@ -454,7 +453,6 @@ final class LocalChunkDisk: ChunkDisk {
         do throws(FileError) { try removeFile(name) } catch { failure = error }
         progress.record()
       }
-      // After the files, so that none of them is moved into a pack in between.
       reclaimAtOnce(try packs.remove(names, progress.record), progress)
       if let failure { throw failure }
     }
