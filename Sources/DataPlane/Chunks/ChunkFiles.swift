@@ -56,7 +56,8 @@ extension FileSystem {
   /// Verifies the checksums of a chunk file in blocks, whatever its length. A missing file is intact.
   func verifyChunk(_ path: FilePath) throws(FileError) -> ChunkFormatError? {
     guard let found = try readChunkHeader(path) else { return nil }
-    guard case .success(let header) = found.header else { return found.header.failure }
+    let header: ChunkHeader
+    do throws(ChunkFormatError) { header = try found.header.get() } catch { return error }
     let file = try open(path, .read)
     var (checksum, offset) = (CRC32(), found.bytes - found.dataBytes)
     while offset < found.bytes {
@@ -126,12 +127,5 @@ struct FoundChunkFile {
     } catch {
       (dataBytes, header) = (0, .failure(error))
     }
-  }
-}
-
-extension Result {
-  fileprivate var failure: Failure? {
-    if case .failure(let error) = self { return error }
-    return nil
   }
 }

@@ -33,15 +33,9 @@ extension ChunkStore {
   /// Has the next check of stripes read what their disks have stored. The kernel's cache would hide a failed write, or a bit that has
   /// flipped on the device. Pages that are still to be written stay in the cache.
   public func dropCache(of stripes: [StoredStripe]) async {
-    var names: [DiskNumber: [ChunkFileName]] = [:]
-    for stripe in stripes where stripe.isValid {
-      for case (let chunk, let number?) in stripe.disks.enumerated() {
-        names[number, default: []].append(stripe.fileName(ofChunk: chunk))
-      }
-    }
-    let results = await concurrently(names.map { (disk: $0.key, names: $0.value) }) {
-      [self] call throws(ChunkError) in
-      try await onDisk(call.disk) { disk throws(ChunkError) in try await disk.dropCache(of: call.names) }
+    let parts = Array(Self.namesByDisk(stripes.filter(\.isValid)))
+    let results = await concurrently(parts) { [self] part throws(ChunkError) in
+      try await onDisk(part.key) { disk throws(ChunkError) in try await disk.dropCache(of: part.value) }
     }
     // The check reports the disks that fail.
     for case .failure(let error) in results { log.debug("chunk cache not dropped", ["cause": .error(error)]) }

@@ -24,7 +24,7 @@ extension LocalChunkDisk {
       try file.close()
       return header
     }
-    return header.flatMap { Self.verify($0, shard.memory, describes: describes) }
+    return header.flatMap { Self.verify($0, shard.bytes, describes: describes) }
   }
 
   /// One call serves them all, since waking a thread costs more than reading a small chunk.
@@ -120,7 +120,7 @@ extension LocalChunkDisk {
   }
 
   private static func verify(
-    _ header: ByteBuffer, _ shard: UnsafeMutableRawBufferPointer, describes: Bool
+    _ header: ByteBuffer, _ data: ByteBuffer, describes: Bool
   ) -> Result<ChunkHeader, ChunkDamage.Kind> {
     let headerBytes = header.count
     do throws(ChunkFormatError) {
@@ -130,11 +130,7 @@ extension LocalChunkDisk {
         }
         return try ChunkHeader(parsing: bytes, includingDescription: describes)
       }
-      if header.compression != .none { throw .invalidCompression(header.compression.rawValue) }
-      let calculated = CRC32.checksum(of: UnsafeRawBufferPointer(shard))
-      guard calculated == header.dataChecksum else {
-        throw .dataChecksumMismatch(expected: header.dataChecksum, calculated: calculated)
-      }
+      try ChunkFile.validate(header, data)
       return .success(header)
     } catch {
       return .failure(.corrupt(error))
