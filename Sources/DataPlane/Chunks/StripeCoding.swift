@@ -14,10 +14,6 @@ public struct StripeCoding: Hashable, Sendable {
 
   /// 4 data and 2 parity chunks for each MiB: the default.
   public static let fourPlusTwo = StripeCoding(4, 2, 1 << 20)
-  /// 6 data and 3 parity chunks for each 2 MiB.
-  public static let sixPlusThree = StripeCoding(6, 3, 2 << 20)
-  /// 8 data and 4 parity chunks for each 4 MiB.
-  public static let eightPlusFour = StripeCoding(8, 4, 4 << 20)
 
   /// One chunk without parity: a lost disk is lost content.
   public static func unprotected(stripeBytes: Int) throws(InvalidStripeCoding) -> StripeCoding {

@@ -135,12 +135,13 @@ struct CodecTests {
     }
   }
 
-  @Test(arguments: [
-    (StripeCoding.fourPlusTwo, 4, 2, 1 << 20), (.sixPlusThree, 6, 3, 2 << 20),
-    (.eightPlusFour, 8, 4, 4 << 20),
-  ])
-  func `the presets`(coding: StripeCoding, data: Int, parity: Int, bytes: Int) throws {
-    #expect(try coding == Self.coding(data, parity, bytes))
+  @Test func `the default coding`() throws {
+    #expect(try StripeCoding.fourPlusTwo == Self.coding(4, 2, 1 << 20))
+  }
+
+  @Test(arguments: [(4, 2), (6, 3), (8, 4)])
+  func `common codings`(data: Int, parity: Int) throws {
+    let coding = try Self.coding(data, parity, 1 << 20)
     #expect(try Self.roundTrip(content(1000), coding, losing: [0]) == content(1000))
   }
 
