@@ -46,6 +46,9 @@ struct SmallFileTests {
       #expect(await store(block + 1, "b", in: directory, owner: 0) == .notPermitted)
       #expect(await store(block + DirectoryLease.numbersPerBlock, "b", in: directory) == .inputOutput)
       #expect(service.checkpointer.end == end)
+      _ = try await files.setAttributes(
+        AttributeChange(mode: 0o666, user: 8), of: InodeNumber(block), through: nil, as: .root)
+      #expect(await store(block, "a", in: directory) == .exists)
     }
     #expect(try await fixture.domain.verify().holds)
   }

@@ -213,7 +213,11 @@ extension LocalFileOperations: LeaseGranting {
     }
     if let found {
       var caller = new.caller
-      if found.attributes.user == caller.user { caller.needsCheck = false }
+      // A file that has got another owner may also have moved to a directory that its creator cannot search.
+      guard !caller.needsCheck || [0, found.attributes.user].contains(caller.user) else {
+        throw FileOperationError(.exists, "the number \(new.inode) is in use")
+      }
+      caller.needsCheck = false
       return try await open(new.inode, mode.union(.reopen), as: caller)
     }
     if !hasLease(of: new.directory) {
