@@ -80,13 +80,11 @@ final class OpenFiles: Sendable {
     located.forget(inode)
   }
 
-  /// Returns the function through which the attributes in the response to a query have to pass.
-  func beginQuery() -> @Sendable (FileAttributes) -> FileAttributes {
-    return { attributes in
-      self.prefetched.compare(with: attributes)
-      self.located.forget(attributes.inode)
-      return attributes
-    }
+  /// Drops what may be older than the attributes in the response to a query, and returns these attributes.
+  func observed(_ attributes: FileAttributes) -> FileAttributes {
+    prefetched.compare(with: attributes)
+    located.forget(attributes.inode)
+    return attributes
   }
 
   /// Notes the size of a file for its handles.

@@ -42,9 +42,8 @@ extension RemoteFileSystem {
   public func lookUp(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    let current = files.beginQuery()
-    return try await perform { attempt throws(CallError) in
-      current(try await self.lookUp(name, in: directory, as: caller, attempt))
+    try await perform { attempt throws(CallError) in
+      self.files.observed(try await self.lookUp(name, in: directory, as: caller, attempt))
     }
   }
 
@@ -70,9 +69,8 @@ extension RemoteFileSystem {
 
   public func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
     if let attributes = files.prefetched.attributes(of: inode) { return attributes }
-    let current = files.beginQuery()
     return try await perform { attempt throws(CallError) in
-      current(try await attempt.session.attributes(of: inode))
+      self.files.observed(try await attempt.session.attributes(of: inode))
     }
   }
 
@@ -282,8 +280,7 @@ extension RemoteFileSystem {
   )
     async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
   {
-    let current = files.beginQuery()
-    return try await perform { attempt throws(CallError) in
+    try await perform { attempt throws(CallError) in
       var request = Wormfs_ReadDirRequest()
       request.ino = directory.rawValue
       request.cursor = DirectoryCursor.bytes(cookie)
@@ -301,7 +298,8 @@ extension RemoteFileSystem {
             name: entry.name, cookie: cookie, inode: InodeNumber(entry.ino), kind: kind)
         }
         return FileInterface.DirectoryEntry(
-          name: entry.name, cookie: cookie, attributes: current(try attempt.session.received(entry.attr)))
+          name: entry.name, cookie: cookie,
+          attributes: self.files.observed(try attempt.session.received(entry.attr)))
       }
     }
   }

@@ -58,8 +58,6 @@ struct HeldFiles {
   var serials: [UInt64] { leases.values.map(\.serial) }
   var hasLeases: Bool { !leases.isEmpty }
 
-  func serial(of directory: InodeNumber) -> UInt64? { leases[directory]?.serial }
-
   private func lease(of directory: InodeNumber, at now: MonotonicInstant) -> Lease? {
     leases[directory].flatMap { now < $0.end && $0.granted != nil ? $0 : nil }
   }
@@ -119,7 +117,7 @@ struct HeldFiles {
   /// Lets no further file be created. The driver stores the files of the directory, and passes the result to `didEnd`.
   mutating func beginEnding(_ directory: InodeNumber) -> UInt64? {
     leases[directory]?.end = MonotonicInstant(nanoseconds: 0)
-    return serial(of: directory)
+    return leases[directory]?.serial
   }
 
   mutating func didEnd(_ directory: InodeNumber, serial: UInt64?) {
