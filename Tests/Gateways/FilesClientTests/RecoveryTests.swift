@@ -522,6 +522,22 @@ import Testing
     }
   }
 
+  @Test func refusesAFileThatWasHeldWhileLocksWereLost() async throws {
+    try await Scene.with { scene in
+      let client = scene.client
+      let file = NewFile(
+        InodeNumber(1000), NewInode(.file, mode: 0o644), name: ByteBuffer("held"), in: .root, as: .root,
+        at: try await client.attributes(of: .root).created)
+      func call() async throws(FileOperationError) {
+        _ = try await client.store(file, content: ByteBuffer("ours"), .write)
+      }
+      try await client.lock(own, of: try await scene.open(), waits: false)
+      try await scene.restart()
+      _ = try await scene.take(Self.lock(of: 2))
+      #expect(await errorNumber(call) == .inputOutput)
+    }
+  }
+
   @Test(.timeLimit(.minutes(10))) func aWaitForALockOutlastsAShutdownWithoutDelayingIt() async throws {
     try await Scene.with { scene in
       let (handle, held) = (try await scene.open(), try await scene.take(Self.lock(of: 2)))

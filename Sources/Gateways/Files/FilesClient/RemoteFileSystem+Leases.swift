@@ -14,7 +14,11 @@ extension RemoteFileSystem: DirectoryLeasing {
   {
     try await perform { attempt throws(CallError) -> DirectoryLease? in
       var request = Wormfs_LeaseRequest()
-      (request.ino, request.serial, request.block) = (directory.rawValue, serial, block)
+      // A new block tells the files that are created after the loss of a lock from those before it.
+      let losses = self.files.lockLosses
+      let hasLostLocks = self.leased.withLock { $0.lockLosses } != losses
+      (request.ino, request.serial) = (directory.rawValue, serial)
+      request.block = hasLostLocks ? 0 : block
       if let caller = attempt.caller(caller) { request.caller = caller }
       let response = try await attempt.session.call(Methods.leaseDirectory, request)
       guard response.hasAttr, let now = Timestamp(response.now) else { return nil }
@@ -22,6 +26,8 @@ extension RemoteFileSystem: DirectoryLeasing {
         of: try attempt.session.received(response.attr), names: response.complete ? response.names : nil,
         block: response.block, granted: now)
       if response.hasOwner { lease.owner = Caller(user: response.owner.uid, group: response.owner.gid) }
+      let first = response.block
+      if hasLostLocks { self.leased.withLock { $0 = (lockLosses: losses, firstNumber: first) } }
       return lease
     }
   }
@@ -39,6 +45,11 @@ extension RemoteFileSystem: DirectoryLeasing {
     -> OpenedFile
   {
     try await perform { attempt throws(CallError) in
+      // A held file is open for writing, so the loss of a lock fails it like any other such file.
+      let leased = self.leased.withLock { $0 }
+      if leased.lockLosses != self.files.lockLosses || file.inode.rawValue < leased.firstNumber {
+        throw .failed(OpenFiles.lostLock)
+      }
       var request = Wormfs_CreateRequest()
       (request.parent, request.name, request.openFlags) = (file.directory.rawValue, file.name, mode.flags)
       (request.mode, request.maskedBits, request.request) = (

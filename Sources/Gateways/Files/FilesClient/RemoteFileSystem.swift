@@ -81,6 +81,8 @@ public final class RemoteFileSystem: FileOperations {
   /// By event loop.
   let contentConnections: [ContentConnections]
   let runs = LockedValue<[InodeNumber: WriteRun]>([:])
+  /// The count of lost locks at the last lease, and the first inode number that was reserved with this count.
+  let leased = LockedValue((lockLosses: 0, firstNumber: UInt64(0)))
   let files: OpenFiles
   let unsynced: UnsyncedChanges
   /// Held while writes are flushed because there are too many.
