@@ -42,6 +42,8 @@ final class OpenFiles: Sendable {
 
   func add(_ file: RemoteFile) -> FileHandle {
     located.forget(file.inode)
+    // Only afterwards, since a reader that opens the file meanwhile does not see this writer yet.
+    defer { if file.mode.contains(.write) { prefetched.forget(file.inode) } }
     return state.withLock { state in
       state.last += 1
       let handle = FileHandle(rawValue: state.last)
