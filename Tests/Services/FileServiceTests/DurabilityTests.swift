@@ -115,6 +115,16 @@ import Testing
     for _ in 1...2 { try await fixture.expect(Self.new, in: "file") }
   }
 
+  /// A follower looks for the last entry at the offset before the end, also in a journal that has no entry yet.
+  @Test func `a read of the journal may begin before its first offset`() async throws {
+    try await FileServiceFixture().withService { service in
+      await service.checkpoint()
+      var entries = 0
+      try await service.checkpointer.journal.read(from: -1) { _, _ in entries += 1 }
+      #expect(entries == 0)
+    }
+  }
+
   /// Each entry has two events, and is named by its first offset. The tables end at 2, and the topic at 4.
   @Test(
     arguments: [

@@ -101,7 +101,7 @@ public final class Journal: Sendable {
     from start: Int64 = 0, _ body: (_ offset: Int64, JournalEntry) async throws -> Void
   ) async throws {
     let partition = try partition
-    var subscription = try partition.subscription(from: max(LogOffset(start), partition.extent().first))
+    var subscription = try partition.subscription(from: LogOffset(max(start, partition.extent().first.value)))
     while let batch = try await subscription.nextIfAny() {
       for (offset, entry) in try JournalEntry.all(in: batch) where offset >= start {
         try await body(offset, entry)
