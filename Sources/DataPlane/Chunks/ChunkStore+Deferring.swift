@@ -139,11 +139,7 @@ extension ChunkStore {
   /// Returns the disks that have failed.
   private func write(_ entries: [DeferredStripes.Entry]) async -> Set<DiskNumber> {
     let parts: [(key: DiskNumber, value: [SmallChunk])]
-    do {
-      parts = try await compute(bytes: entries.reduce(0) { $0 + $1.bytes }) { [self] () throws(ChunkError) in
-        Array(try chunks(of: entries))
-      }
-    } catch {
+    do { parts = Array(try await computeChunks(of: entries)) } catch {
       log.warning("encoding small stripes failed", ["cause": .error(error)])
       return Set(entries.flatMap { $0.stripe.disks.compactMap(\.self) })
     }
@@ -166,6 +162,20 @@ extension ChunkStore {
       failed.insert(part.key)
     }
     return failed
+  }
+
+  /// The stripes belong to all writers, so they must not fail because the pool refuses a caller that was cancelled.
+  private func computeChunks(of entries: [DeferredStripes.Entry]) async throws(ChunkError)
+    -> [DiskNumber: [SmallChunk]]
+  {
+    do throws(ChunkError) {
+      return try await compute(bytes: entries.reduce(0) { $0 + $1.bytes }) { [self] () throws(ChunkError) in
+        try chunks(of: entries)
+      }
+    } catch {
+      guard case .notRun = error else { throw error }
+      return try chunks(of: entries)
+    }
   }
 
   private func chunks(of entries: [DeferredStripes.Entry]) throws(ChunkError) -> [DiskNumber: [SmallChunk]] {

@@ -93,6 +93,21 @@ import Testing
     try await fixture.expect(Self.new, in: "19")
   }
 
+  @Test func `a cancelled caller stores the small content of all writers`() async throws {
+    let fixture = try packingFixture(disks: 3)
+    try await fixture.withService { service in
+      let (client, chunks) = (service.connect(as: Self.client), service.chunks)
+      // That is too much content to be encoded on the caller's thread.
+      for number in 0..<5 { try await client.write(Self.new, as: "\(number)") }
+      let storing = Task { () -> Bool in
+        withUnsafeCurrentTask { task in if let task { task.cancel() } }
+        return await chunks.storeDeferred()
+      }
+      let isStored = await storing.value
+      #expect(isStored && chunks.failedStripes.isEmpty)
+    }
+  }
+
   @Test(arguments: [1, 3])
   func `small content outlasts the failure of its disks, also across a restart`(failing: Int) async throws {
     let fixture = try packingFixture(disks: 3)
