@@ -95,7 +95,9 @@ final class Checkpointer: Sendable {
       (state.succeeded, state.syncedOffset, state.journalCopies) = (state.begun, mark.topic, copies)
       if isStored { state.completeMark = mark }
     }
-    for disk in chunks.disks where erases && copies != nil && disk.state == .online {
+    // A full disk takes no new copy of the journal, but it still has the former entries.
+    guard erases, isStored, logCopies?.haveFiles(before: mark.topic) == true else { return }
+    for disk in chunks.disks where disk.state == .online {
       do { try await chunks.logCopy(on: disk.number).removeJournal() } catch {
         throw FileOperationError(error)
       }

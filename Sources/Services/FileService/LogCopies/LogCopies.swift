@@ -185,11 +185,14 @@ public final class LogCopies: Sendable {
   /// Begins new copies of the journal after a checkpoint. Without them, each `fsync` makes a checkpoint.
   func copies(of journal: Journal, from mark: Journal.Mark) async -> JournalCopies? {
     await changeCurrent(where: { _ in false }) { _, _ in }
-    let isComplete = state.withLock { $0.current }.values.joined().allSatisfy {
-      $0.topic != .files || $0.end.next >= mark.topic
-    }
-    guard isComplete, let disks = journalDisks else { return nil }
+    guard haveFiles(before: mark.topic), let disks = journalDisks else { return nil }
     return try? await JournalCopies(of: journal, from: mark, on: disks, in: chunks)
+  }
+
+  /// True if there are enough current copies, and all of them have the events of `files` before an offset.
+  func haveFiles(before end: Int64) -> Bool {
+    let copies = state.withLock { $0.current }.values.joined()
+    return current >= wanted && copies.allSatisfy { $0.topic != .files || $0.end.next >= end }
   }
 
   private static func lags(_ copy: Copy) -> Bool { copy.contains { $0.end.next < $0.logEnd } }
