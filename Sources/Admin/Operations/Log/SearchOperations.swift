@@ -102,6 +102,7 @@ package enum SearchOperations {
     for topic in active {
       let name = topic.name.text
       guard name != AuditTopic.text, name != SessionStore.topicText, topic.name != .moments,
+        !topic.name.isJournal,
         !name.hasPrefix(TopicName.orderPrefix), call.node.startedLog?.changeSources(of: name) == nil,
         call.caller.allows(.read, on: .topic(name))
       else { continue }

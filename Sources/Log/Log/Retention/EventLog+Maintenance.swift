@@ -98,7 +98,8 @@ extension EventLog {
         onDelete: { partition.metrics.deletedBytes.increment(by: UInt64($0)) })
       do throws(FileError) { return try retention.run(&history) } catch { throw .file(error) }
     }
-    if case .success(let part)? = part, part.segments > 0 {
+    // A journal gives up a segment at each checkpoint.
+    if case .success(let part)? = part, part.segments > 0, !partition.id.topic.isJournal {
       shared.logger.info(
         "expired segments deleted",
         [
