@@ -24,9 +24,12 @@ struct JournaledContent {
       try await service.checkpointer.journal.read { _, entry in
         for attachment in entry.attachments {
           let journaled = try JournaledStripe(serializedBytes: attachment)
-          guard let file = UUID(journaled.fileID),
-            let listed = try await holder(of: file, index: journaled.stripe, version: journaled.version)
-          else { continue }
+          guard let file = UUID(journaled.fileID) else { continue }
+          let (index, version) = (journaled.stripe, journaled.version)
+          let holder = try await service.read { queries throws(DatabaseError) in
+            try await queries.stripe(of: file, index: index, version: version)
+          }
+          guard let listed = holder else { continue }
           chunks.resume(journaled, as: service.location(of: listed.stripe, in: listed.file))
         }
       }
@@ -52,8 +55,7 @@ struct JournaledContent {
     let isOpen = service.openFiles.contains(id: stripe.fileID)
     // A command whose outcome was unknown is in the tables after this.
     try await service.checkpointer.syncLog()
-    guard let listed = try await holder(of: stripe.fileID, index: stripe.index, version: stripe.version)
-    else {
+    guard let listed = try await service.holder(of: stripe) else {
       if !isOpen { service.garbage.add([stripe]) }
       return
     }
@@ -66,21 +68,13 @@ struct JournaledContent {
     }
   }
 
-  private func holder(of file: UUID, index: UInt64, version: UInt64) async throws(FileOperationError)
-    -> ListedStripe?
-  {
-    try await service.read { queries throws(DatabaseError) in
-      try await queries.stripe(of: file, index: index, version: version)
-    }
-  }
-
   /// Makes all commits survive a power failure, and the loss of the data directory. Throws if the disks refuse content of `file`.
   func sync(_ file: OpenFile? = nil) async throws(FileOperationError) {
     if await service.checkpointer.syncJournal() { return }
     await store()
     try await service.checkpointer.sync()
     for stripe in chunks.failedStripes where stripe.fileID == file?.fileID {
-      if try await holder(of: stripe.fileID, index: stripe.index, version: stripe.version) == nil { continue }
+      if try await service.holder(of: stripe) == nil { continue }
       throw FileService.tooFewDisks
     }
   }

@@ -150,16 +150,11 @@ struct Repairer: Sendable {
     return true
   }
 
-  /// Gives an unreadable stripe its content back. Returns false if a client writes the stripe. The steps are those of `recode`.
+  /// Gives an unreadable stripe its content back. Returns false if a client writes the stripe.
   func restore(_ content: ByteBuffer, of listed: ListedStripe) async throws(FileOperationError) -> Bool {
-    await state.relocating.lock(listed.name)
-    defer { state.relocating.unlock(listed.name) }
-    let version = service.stripeIO.newVersion(after: listed.stripe.version)
-    if try await hasUncommittedContent(listed.name) { return false }
-    let stored = try await write(content, of: listed, version: version)
-    if try await commit(FileStripe(stored), replacing: listed) { return true }
-    await chunks.remove([stored])
-    return false
+    try await replace(listed) { version throws(FileOperationError) in
+      try await write(content, of: listed, version: version)
+    }
   }
 
   /// Writes the content of a stripe as a new version, without reading its chunks.
@@ -355,6 +350,13 @@ extension FileService {
 
   func stripe(_ id: StripeID) async throws(FileOperationError) -> ListedStripe? {
     try await read { queries throws(DatabaseError) in try await queries.stripe(id) }
+  }
+
+  /// Returns a file or a snapshot that has this version of a stripe.
+  func holder(of stripe: StoredStripe) async throws(FileOperationError) -> ListedStripe? {
+    try await read { queries throws(DatabaseError) in
+      try await queries.stripe(of: stripe.fileID, index: stripe.index, version: stripe.version)
+    }
   }
 
   /// Lists stripes again, without those that no longer exist.

@@ -62,14 +62,8 @@ package struct StripeBackup: Sendable {
   }
 
   private func locate(_ stripe: StoredStripe) async throws -> StoredStripe? {
-    try await holder(of: stripe).map { service.location(of: $0.stripe, in: $0.file) }
+    try await service.holder(of: stripe).map { service.location(of: $0.stripe, in: $0.file) }
       ?? service.garbage.find(stripe)
-  }
-
-  private func holder(of stripe: StoredStripe) async throws -> ListedStripe? {
-    try await service.read { queries throws(DatabaseError) in
-      try await queries.stripe(of: stripe.fileID, index: stripe.index, version: stripe.version)
-    }
   }
 
   /// Returns nil for a deleted file.
@@ -219,9 +213,7 @@ package struct StripeBackup: Sendable {
   private func replace(_ listed: ListedStripe, with content: ByteBuffer) async throws {
     do {
       // If it returns false, a client is writing the stripe, or a file that shares the stripe has come first.
-      _ = try await Repairer(service).replace(listed) { version throws(FileOperationError) in
-        try await Repairer(service).write(content, of: listed, version: version)
-      }
+      _ = try await Repairer(service).restore(content, of: listed)
     } catch {
       throw CommandFailure(
         .unavailable, "the backup has lost content, but it cannot be written: \(error)",
