@@ -154,6 +154,5 @@ import Testing
       pending.adopt(entry, at: offset, tablesEnd: 2, topicEnd: 4)
     }
     #expect(pending.all.map(\.entry.first) == taken)
-    #expect(pending.appends(from: 4, bytesMaximum: 1).map(\.first) == taken.filter { $0 >= 4 })
   }
 }

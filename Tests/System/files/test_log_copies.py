@@ -12,6 +12,7 @@ from ..harness import get, run
 from ..harness.disks import LoopDisk, cut_power
 from .files_node import BAD_CONFIGURATION, DATA_LOST, ISSUES_FOUND, FilesNode, read, write
 from .packs import read_chunk, tear_chunk
+from .test_power import stop_timed_syncs
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -183,6 +184,19 @@ def test_a_restored_backup_is_refused_and_then_continued(folder, mount):
         assert tree(mount) == before
         assert list(folder.glob("d?/log-copy/*aside*")) == []
         node.verify_and_stop()
+
+
+def test_a_snapshot_with_entries_in_the_journal_is_refused_and_then_continued(folder, mount):
+    with stop_timed_syncs(start(folder, 3, NO_CHECKPOINTS)).start() as node:
+        write(mount / "old", b"content")
+        shutil.copytree(folder / "data", folder / "backup", ignore=shutil.ignore_patterns("admin.sock"))
+        os.rename(mount / "old", mount / "new")
+        node.stop()
+        lose(folder, "data")
+        os.rename(folder / "backup", folder / "data")
+        assert "have newer changes" in node.command("serve", code=UNAVAILABLE).stderr
+        node.recover()
+        assert node.start().retrieve("/new") == b"content"
 
 
 def test_a_copy_with_other_events_is_kept(folder, mount):

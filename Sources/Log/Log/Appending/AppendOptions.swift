@@ -42,6 +42,8 @@ public struct AppendOptions: Hashable, Sendable {
   public var producer: ProducerSequence?
   /// The projection whose handlers have accepted the records. It must be the guard of the topic.
   public var acceptedBy: String?
+  /// The records do not join the batch of an earlier append.
+  public var beginsBatch = false
 
   /// Durable, without a condition, waiting for queue capacity.
   public init(

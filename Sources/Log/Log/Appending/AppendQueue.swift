@@ -157,7 +157,7 @@ struct AppendQueue: ~Copyable {
       return .refused(.conflict(partition, expectedNext: expected, next: LogOffset(nextOffset)))
     }
     let placement = arena.placement(
-      of: records, now: wall, isIdempotent: options.producer != nil,
+      of: records, now: wall, beginsBatch: options.beginsBatch || options.producer != nil,
       batchBytesMaximum: settings.batchBytesMaximum)
     if let error = validate(placement, records) { return .refused(error) }
     if !arena.isEmpty && arena.usedBytes + placement.addedBytes > settings.queueBytesMaximum {
@@ -231,7 +231,7 @@ struct AppendQueue: ~Copyable {
     return records.withUnsafeBufferPointer { records in
       validate(
         arena.placement(
-          of: records, now: wall, isIdempotent: false, batchBytesMaximum: settings.batchBytesMaximum), records
+          of: records, now: wall, beginsBatch: false, batchBytesMaximum: settings.batchBytesMaximum), records
       )
     }
   }

@@ -52,9 +52,9 @@ struct BatchArena: ~Copyable {
 
   /// Decides whether an append joins the last batch, and computes its size.
   borrowing func placement(
-    of records: UnsafeBufferPointer<Record>, now: Int64, isIdempotent: Bool, batchBytesMaximum: Int
+    of records: UnsafeBufferPointer<Record>, now: Int64, beginsBatch: Bool, batchBytesMaximum: Int
   ) -> Placement {
-    if !isIdempotent, let last = drafts.last, last.isShared {
+    if !beginsBatch, let last = drafts.last, last.isShared {
       let count = Int(last.header.recordCount)
       let bytes = Self.byteCount(
         of: records, now: now, baseTimestamp: last.header.baseTimestamp, firstDelta: count)

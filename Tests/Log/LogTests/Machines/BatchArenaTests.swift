@@ -13,7 +13,7 @@ import Testing
   ) -> BatchArena.Placement {
     records.withUnsafeBufferPointer { records in
       let placement = arena.placement(
-        of: records, now: 5000, isIdempotent: stamp != nil, batchBytesMaximum: batchBytesMaximum)
+        of: records, now: 5000, beginsBatch: stamp != nil, batchBytesMaximum: batchBytesMaximum)
       arena.add(records, placement: placement, at: offset, now: 5000, producer: stamp, leaderEpoch: 0)
       return placement
     }

@@ -56,7 +56,7 @@ struct BarePartition {
     var arena = BatchArena(capacity: BatchArena.idleCapacity)
     let first = end
     append.records.withUnsafeBufferPointer { records in
-      let placement = arena.placement(of: records, now: now, isIdempotent: true, batchBytesMaximum: 4 << 20)
+      let placement = arena.placement(of: records, now: now, beginsBatch: true, batchBytesMaximum: 4 << 20)
       arena.add(
         records, placement: placement, at: first, now: now, producer: append.producer, leaderEpoch: 0)
     }

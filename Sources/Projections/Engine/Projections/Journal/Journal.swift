@@ -166,11 +166,12 @@ public final class Journal: Sendable {
   /// Makes the pending events durable in the domain's topic.
   func appendToTopic() async throws(LogError) {
     try await sync()
-    // Damage costs a whole batch, so batches are small unless each of them takes a round of replication.
-    let bytes = min(log.replicated == nil ? 8 << 10 : 512 << 10, topic.settings.batchBytesMaximum / 2)
-    for (first, events) in pending.withLock({ $0 }).appends(from: topic.nextOffset.value, bytesMaximum: bytes)
-    {
-      try await topic.append(events, AppendOptions(expectedNext: LogOffset(first)), waitsForSync: false)
+    let start = topic.nextOffset.value
+    for (_, entry) in pending.withLock({ $0.all }) where entry.next > start {
+      var options = AppendOptions(durability: .written, expectedNext: LogOffset(max(start, entry.first)))
+      // A snapshot of the data directory must flush the same batches as its original, since copies of the log are compared by batches.
+      options.beginsBatch = log.replicated == nil
+      try await topic.append(Array(entry.events.suffix(Int(entry.next - start))), options)
     }
     try await topic.sync(through: end)
   }

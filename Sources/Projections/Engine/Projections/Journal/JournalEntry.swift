@@ -80,20 +80,6 @@ struct PendingEntries {
     all.removeAll { $0.entry.next <= tablesEnd }
     if all.isEmpty { bytes = 0 }
   }
-
-  /// Returns the events from an offset on, in appends that divide no entry.
-  func appends(from offset: Int64, bytesMaximum: Int) -> [(first: Int64, events: [Record])] {
-    var (appends, bytes) = ([(first: Int64, events: [Record])](), 0)
-    for (_, entry) in all where entry.next > offset {
-      if appends.isEmpty || bytes + entry.batch.bytes.count > bytesMaximum {
-        appends.append((max(offset, entry.first), []))
-        bytes = 0
-      }
-      appends[appends.count - 1].events += entry.events.suffix(Int(entry.next - offset))
-      bytes += entry.batch.bytes.count
-    }
-    return appends
-  }
 }
 
 extension RecordBatch {
