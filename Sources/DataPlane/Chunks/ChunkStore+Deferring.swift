@@ -110,6 +110,11 @@ extension ChunkStore {
     }
   }
 
+  /// True if more disks have failed to take a chunk of a deferred stripe than its parity covers.
+  public func isOnlyInJournal(_ stripe: StoredStripe) -> Bool {
+    (deferred[stripe]?.failedDisks?.count ?? 0) > stripe.spareChunks
+  }
+
   /// Gives up the content of stripes that nothing names any more.
   public func forgetDeferred(_ stripes: [StoredStripe]) {
     deferred.state.withLock { state in for stripe in stripes { state.set(nil, for: stripe) } }
@@ -118,6 +123,12 @@ extension ChunkStore {
   /// Makes the chunks of all deferred stripes durable, with one write for each disk. Returns false if there are `failedStripes`.
   @discardableResult
   public func storeDeferred() async -> Bool {
+    // The stripes belong to all writers, so they must not fail because one caller is cancelled.
+    guard let loop = EventLoop.current else { return await storeAllDeferred() }
+    return await loop.runUncancelled { await self.storeAllDeferred() }
+  }
+
+  private func storeAllDeferred() async -> Bool {
     await deferred.storing.lock()
     defer { deferred.storing.unlock() }
     // Files that were created together are read together.
@@ -139,7 +150,11 @@ extension ChunkStore {
   /// Returns the disks that have failed.
   private func write(_ entries: [DeferredStripes.Entry]) async -> Set<DiskNumber> {
     let parts: [(key: DiskNumber, value: [SmallChunk])]
-    do { parts = Array(try await computeChunks(of: entries)) } catch {
+    do {
+      parts = try await compute(bytes: entries.reduce(0) { $0 + $1.bytes }) { [self] () throws(ChunkError) in
+        Array(try chunks(of: entries))
+      }
+    } catch {
       log.warning("encoding small stripes failed", ["cause": .error(error)])
       return Set(entries.flatMap { $0.stripe.disks.compactMap(\.self) })
     }
@@ -162,20 +177,6 @@ extension ChunkStore {
       failed.insert(part.key)
     }
     return failed
-  }
-
-  /// The stripes belong to all writers, so they must not fail because the pool refuses a caller that was cancelled.
-  private func computeChunks(of entries: [DeferredStripes.Entry]) async throws(ChunkError)
-    -> [DiskNumber: [SmallChunk]]
-  {
-    do throws(ChunkError) {
-      return try await compute(bytes: entries.reduce(0) { $0 + $1.bytes }) { [self] () throws(ChunkError) in
-        try chunks(of: entries)
-      }
-    } catch {
-      guard case .notRun = error else { throw error }
-      return try chunks(of: entries)
-    }
   }
 
   private func chunks(of entries: [DeferredStripes.Entry]) throws(ChunkError) -> [DiskNumber: [SmallChunk]] {

@@ -99,12 +99,11 @@ import Testing
       let (client, chunks) = (service.connect(as: Self.client), service.chunks)
       // That is too much content to be encoded on the caller's thread.
       for number in 0..<5 { try await client.write(Self.new, as: "\(number)") }
-      let storing = Task { () -> Bool in
+      await service.group.next().spawn {
         withUnsafeCurrentTask { task in if let task { task.cancel() } }
-        return await chunks.storeDeferred()
-      }
-      let isStored = await storing.value
-      #expect(isStored && chunks.failedStripes.isEmpty)
+        await chunks.storeDeferred()
+      }.value
+      #expect(chunks.transfers.values.map(\.writes) == [1, 1, 1] && chunks.failedStripes.isEmpty)
     }
   }
 

@@ -73,7 +73,7 @@ struct JournaledContent {
     if await service.checkpointer.syncJournal() { return }
     await store()
     try await service.checkpointer.sync()
-    for stripe in chunks.failedStripes where stripe.fileID == file?.fileID {
+    for stripe in chunks.failedStripes where stripe.fileID == file?.fileID && chunks.isOnlyInJournal(stripe) {
       if try await service.holder(of: stripe) == nil { continue }
       throw FileService.tooFewDisks
     }
