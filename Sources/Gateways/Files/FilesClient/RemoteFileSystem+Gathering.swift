@@ -126,6 +126,7 @@ extension RemoteFileSystem {
           "gathered writes failed; writing to the file fails until it is opened again",
           ["inode": .describing(run.file.inode), "cause": .error(error)])
         run.file.discard(error)
+        unsynced.noteIncomplete(run.file.inode)
       }
     }
     return true

@@ -33,8 +33,7 @@ final class UnsyncedChanges: Sendable {
   }
 
   private static let inodesMaximum = 1 << 18
-  private static let loss = FileOperationError(
-    .inputOutput, "the node has restarted, and may have lost changes")
+  private static let loss = FileOperationError(.inputOutput, "earlier changes may have been lost")
 
   private let logger: Logger
   private let state = LockedValue(State())
@@ -123,8 +122,8 @@ final class UnsyncedChanges: Sendable {
   func reportLoss(of inode: InodeNumber, isDirectory: Bool) throws(FileOperationError) {
     let isLost = state.withLock { state in
       let coversLoss = isDirectory && exchange(&state.failsAnyDirectory, with: false)
-      state.incomplete.remove(inode)
-      return state.lost.remove(inode) != nil || coversLoss
+      let isIncomplete = state.incomplete.remove(inode) != nil
+      return state.lost.remove(inode) != nil || isIncomplete || coversLoss
     }
     if isLost { throw Self.loss }
   }
@@ -132,6 +131,9 @@ final class UnsyncedChanges: Sendable {
   // MARK: Saves without a sync
 
   var hasIncompleteFiles: Bool { state.withLock { !$0.incomplete.isEmpty } }
+
+  /// Notes that writes have failed after they had returned.
+  func noteIncomplete(_ inode: InodeNumber) { _ = state.withLock { $0.incomplete.insert(inode) } }
 
   /// Throws once if a file may have lost content, before a call would add to it or give it another name.
   func reportIncomplete(_ inode: InodeNumber) throws(CallError) {
