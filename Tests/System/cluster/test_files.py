@@ -22,7 +22,7 @@ from ..clients.sync_client_peer import User
 from ..faults.test_flipped_bits import flip
 from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, read, write
 from ..files.packs import tear_chunk
-from ..files.test_small_files import UNPACKED, assert_cost_of_untar, in_new_directory, state, unpack, unpacking_elsewhere
+from ..files.test_small_files import UNPACKED, assert_cost_of_untar, cost, in_new_directory, state, unpack, unpacking_elsewhere
 from ..harness import PATIENCE, ROOT, Process, free_port, run, wait
 from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
 from ..harness.disks import cut_power
@@ -104,6 +104,9 @@ def test_a_snapshot_and_a_copy_with_patches_outlast_the_loss_of_the_leader(clust
     cluster.verify()
     assert_cost_of_untar(cluster.leader(), mount, cluster.folder)
     assert_syncs_of_a_small_file(cluster.followers()[0], mount)
+    # The commit is the only round of replication. Timers pass barriers too.
+    directory = in_new_directory(mount, "rounds").parent
+    assert cost(cluster.leader(), "varve_log_barriers_total", unpack, [directory / str(name) for name in range(30)]) == 0
 
 
 def assert_syncs_of_a_small_file(node, mount):

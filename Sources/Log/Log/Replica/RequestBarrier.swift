@@ -13,8 +13,22 @@ public enum RequestBarrier {
   public static func scope<Output, Failure: Error>(
     isShared: Bool = true, _ body: () async throws(Failure) -> Output
   ) async throws(Failure) -> Output {
+    try await run(body, with: isShared ? LockedValue(false) : nil)
+  }
+
+  /// Runs reads that only prepare a command, whose commit proves more than a barrier. The caller must pass a barrier before it responds
+  /// without a commit.
+  public static func waived<Output, Failure: Error>(_ body: () async throws(Failure) -> Output)
+    async throws(Failure) -> Output
+  {
+    try await run(body, with: LockedValue(true))
+  }
+
+  private static func run<Output, Failure: Error>(
+    _ body: () async throws(Failure) -> Output, with state: LockedValue<Bool>?
+  ) async throws(Failure) -> Output {
     // `withValue` rethrows untyped errors; a `Result` keeps the error's type.
-    let result: Result<Output, Failure> = await $isPassed.withValue(isShared ? LockedValue(false) : nil) {
+    let result: Result<Output, Failure> = await $isPassed.withValue(state) {
       do throws(Failure) { return .success(try await body()) } catch { return .failure(error) }
     }
     return try result.get()

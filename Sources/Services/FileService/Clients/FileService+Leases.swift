@@ -3,6 +3,7 @@ public import Core
 import Database
 import Disk
 public import FileInterface
+import Log
 public import Namespace
 import Observability
 import Projections
@@ -193,6 +194,19 @@ extension LocalFileOperations: LeaseGranting {
   public func store(_ held: NewFile, content: ByteBuffer, _ mode: OpenMode) async throws(FileOperationError)
     -> OpenedFile
   {
+    do throws(FileOperationError) {
+      return try await RequestBarrier.waived { () async throws(FileOperationError) in
+        try await record(held, content: content, mode)
+      }
+    } catch {
+      try await service.confirmLeadership()
+      throw error
+    }
+  }
+
+  private func record(_ held: NewFile, content: ByteBuffer, _ mode: OpenMode) async throws(FileOperationError)
+    -> OpenedFile
+  {
     guard service.leases.table.withLock({ $0.hasReserved(held.inode, for: holder) }) else {
       throw FileOperationError(.inputOutput, "the number \(held.inode) is not reserved for this client")
     }
@@ -212,6 +226,7 @@ extension LocalFileOperations: LeaseGranting {
       return (try await queries.inode(new.inode), plan)
     }
     if let found {
+      try await service.confirmLeadership()
       var caller = new.caller
       // A file that has got another owner may also have moved to a directory that its creator cannot search.
       guard !caller.needsCheck || [0, found.attributes.user].contains(caller.user) else {
