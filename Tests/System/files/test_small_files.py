@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ..harness import Process, run, wait
-from .files_node import read, write
+from ..harness.disks import LoopDisk
+from .files_node import FilesNode, read, write
 from .test_open_files import NEW, OLD, create_node, mount_remotely
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -151,6 +152,25 @@ def test_writing_takes_one_call_and_one_commit(node):
     assert state(own / "calls/0") == UNPACKED
     assert os.stat(remote / "calls/0").st_ctime_ns == os.stat(own / "calls/0").st_ctime_ns
     assert_cost_of_untar(node, own, node.folder, writers=2)
+
+
+@pytest.mark.needs("loop")
+def test_a_synced_block_costs_the_device_at_most_twelve_blocks(folder):
+    """With 4+2, and including the checkpoint that stores the blocks as chunks."""
+    disk, blocks = LoopDisk(folder / "disk"), range(0, 32 << 20, 128 << 10)
+    (disk.path / "mnt").mkdir()
+    with FilesNode.with_disks(disk.path, 6, {"files.mounts": ["mnt"], "files.checkpoint_interval": "1h"}).start() as node:
+        with open(disk.path / "mnt/file", "wb", 0) as file:
+            file.write(bytes(blocks.stop))
+            for _ in range(2):
+                node.store_chunks()
+                before = disk.written_bytes()
+                for offset in blocks:
+                    os.pwrite(file.fileno(), os.urandom(4096), offset)
+                    os.fsync(file.fileno())
+        node.store_chunks()
+        # The first round has preallocated the journal and its copies.
+        assert 4 <= (disk.written_bytes() - before) / len(blocks) / 4096 <= 12
 
 
 def test_a_new_file_exists_for_all_while_it_is_open(node):

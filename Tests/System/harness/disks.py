@@ -71,6 +71,12 @@ class LoopDisk:
         """Makes all that was written to this disk survive `cut_power`."""
         run(["sync", "--file-system", self.path])
 
+    def written_bytes(self):
+        """The bytes that the device has got since it was attached."""
+        self.sync()
+        device = self.path.stat().st_dev
+        return int(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()[6]) * 512
+
     def lose_write(self, path, offset=0):
         """Leaves a block of a file in the kernel's cache only, as a write does that the device has failed."""
         with open(path, "rb") as file, open(self.image, "r+b") as image:
