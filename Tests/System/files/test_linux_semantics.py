@@ -284,12 +284,14 @@ def test_closed_files_survive_a_log_that_runs_out_of_space(folder):
     (folder / "log/log").mkdir()
     (folder / "data").mkdir()
     (folder / "data/log").symlink_to(folder / "log/log")
-    site = Site(folder, {"event_log.maintenance_interval": "1s"})
+    site = Site(folder, {"event_log.maintenance_interval": "1s", "files.checkpoint_interval": "1h"})
+    # This gives the journal a block, in which the next files fit.
+    write(f"{site.own}/0", "content")
     with open(f"{folder}/log/filler", "wb", 0) as filler:
         for size in (1 << 20, 1 << 10):
             while not error_of(filler.write, bytes(size)):
                 pass
-    closed = next(number for number in range(10_000) if error_of(write, f"{site.own}/{number}", "content"))
+    closed = next(number for number in range(1, 10_000) if error_of(write, f"{site.own}/{number}", "content"))
     os.unlink(filler.name)
     wait("a change", lambda: not error_of(write, f"{site.own}/after", "content"))
     site.node.stop()

@@ -316,6 +316,7 @@ def test_disks_that_were_never_added_count_like_failed_ones(folder):
 def test_a_replaced_disk_is_rebuilt_without_the_limits_of_the_scrubber(folder):
     with start(folder, [None] * 3, {"files.scrub.rate": "1KiB", "files.scrub.stripes_per_second": 1}) as node:
         files = store(node, 40, 5000)
+        node.store_chunks()
         os.rename(folder / "d1", folder / "dead")
         node.files("disk", "add", "d1", "d1", "--min-free=0")
         wait("the rebuild", lambda: len(node.chunks("d1")) == 40 and spare_disks(node) == {1: 40})

@@ -15,6 +15,8 @@ def cuts(node):
 def moment(node=None):
     """A time that is after all records so far, and before all later records. It waits for a cut of a running node."""
     if node is not None:
+        # A query brings the last changes of files from the journal into their topic. Not every node has files.
+        node.run("query", "files", "--sql", "SELECT 1", code=None)
         start = time.time() * 1000
         # An idle node records no cut, so the log has to change after the start.
         node.run("log", "topic", "create", f"mark-{time.time_ns()}")
