@@ -17,6 +17,7 @@ from .test_power import stop_timed_syncs
 pytestmark = pytest.mark.needs("root", "fuse")
 
 UNAVAILABLE = 69
+JOURNAL = "varve.journal.files"
 STRIPE = 16 << 10
 SETTINGS = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.stripe": STRIPE, "files.mounts": ["mnt"]}
 NO_CHECKPOINTS = {"files.checkpoint_interval": "1h"}
@@ -143,6 +144,34 @@ def test_what_was_synced_survives_a_power_cut_that_destroys_the_data_directory(f
         node.start().replace_disks("d0")
         assert tree(mount) == before
         node.verify_and_stop()
+
+
+@pytest.mark.needs("root", "fuse", "loop")
+def test_synced_content_that_full_disks_have_refused_survives_the_loss_of_the_data_directory(folder, mount):
+    disks, content = [LoopDisk(folder / f"d{number}", 32 << 20) for number in range(3)], randbytes(3 * STRIPE)
+    with FilesNode.on_disks(folder, disks, SETTINGS | NO_CHECKPOINTS).start() as node:
+        fsync(write(mount / "file", content))
+        for disk in disks:
+            for size in ("1M", "1k"):
+                run(["dd", "if=/dev/zero", f"of={disk.path}/filler-{size}", f"bs={size}", "conv=fsync"], code=1)
+        node.stop()
+        assert node.lines("storing small files failed")
+        lose(folder, "data")
+        for disk in disks:
+            (disk.path / "filler-1M").unlink()
+        node.recover()
+        assert node.start().retrieve("/file") == content
+
+
+def test_a_recovery_from_the_backup_keeps_the_files_that_only_the_journal_has(folder, mount):
+    with start(folder, 3, NO_CHECKPOINTS) as node:
+        node.command("backup", "create", folder / "backups")
+        write(mount / "closed", b"content")
+        node.kill()
+        assert "delete that topic first" in node.command("log", "topic", "delete", JOURNAL, "--yes", code=None).stderr
+        assert "must take" in node.command("log", "topic", "alter", JOURNAL, "--record-bytes-maximum=2KiB", code=None).stderr
+        node.recover("--from-backup", folder / "backups")
+        assert node.start().retrieve("/closed") == b"content"
 
 
 def test_a_recovery_names_the_salvage_for_what_was_written_after_the_last_sync(folder, mount):

@@ -66,6 +66,13 @@ extension EventLog {
         topic: name.text, key: settings.cleanup != .compact ? "cleanup" : "partitions",
         reason: "a change topic keeps the latest record of every row, in one partition")
     }
+    if let old, name.isJournal,
+      settings.recordBytesMaximum < old.recordBytesMaximum
+        || settings.batchBytesMaximum < old.batchBytesMaximum
+    {
+      throw .invalidSetting(
+        topic: name.text, key: "record_bytes_maximum", reason: "a journal must take every batch of commands")
+    }
     guard configuration.completeTopics.contains(name.text) || name.text.hasPrefix(TopicName.orderPrefix)
     else { return }
     let isPartitioned = configuration.partitionedTopics.contains(name.text)

@@ -15,7 +15,6 @@ struct DiskRecovery: ArgumentGroup {
   var hasOptions: Bool { consent != RecoveryConsent() }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-
     arguments.flag(
       "force", \.consent.isForced, "Go on without a current copy of the log, although disks may be missing.")
     arguments.flag(
@@ -43,6 +42,14 @@ struct DiskRecovery: ArgumentGroup {
     return [
       "the changes of files that only other copies of the log have; run `varve files salvage` first to keep their content"
     ]
+  }
+
+  /// Makes a checkpoint before the data directory is set aside, since only that directory has the changes that were not synced.
+  func takeLastChanges(_ configuration: NodeConfiguration, _ console: Console) async throws {
+    do { try await Features.with(configuration) { _ = try await $0.running(FilesFeature.self) } } catch {
+      try console.note(
+        "changes of files that were not synced may be lost, since the data directory fails: \(error)")
+    }
   }
 
   func run(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console) async throws

@@ -135,6 +135,9 @@ struct RecoverCommand: DataCommand {
     try show(steps.map { ("plan", $0) } + (losses + disks.losses).map { ("lost", $0) }, console)
     guard try ask(console) else { return }
 
+    if keepsDisks && remains.log != .lost && !remains.isMember {
+      try await disks.takeLastChanges(configuration, console)
+    }
     try await restore.run()
     try console.print("restored \(source.last.id) up to \(time)")
     var report: RecoveryOperations.Report?
