@@ -148,9 +148,10 @@ def test_what_was_synced_survives_a_power_cut_that_destroys_the_data_directory(f
 
 @pytest.mark.needs("root", "fuse", "loop")
 def test_synced_content_that_full_disks_have_refused_survives_the_loss_of_the_data_directory(folder, mount):
-    disks, content = [LoopDisk(folder / f"d{number}", 32 << 20) for number in range(3)], randbytes(3 * STRIPE)
+    disks, content = [LoopDisk(folder / f"d{number}", 32 << 20) for number in range(3)], randbytes(STRIPE - 1)
     with FilesNode.on_disks(folder, disks, SETTINGS | NO_CHECKPOINTS).start() as node:
-        fsync(write(mount / "file", content))
+        for number in range(20):
+            fsync(write(mount / str(number), content))
         for disk in disks:
             for size in ("1M", "1k"):
                 run(["dd", "if=/dev/zero", f"of={disk.path}/filler-{size}", f"bs={size}", "conv=fsync"], code=1)
@@ -160,7 +161,8 @@ def test_synced_content_that_full_disks_have_refused_survives_the_loss_of_the_da
         for disk in disks:
             (disk.path / "filler-1M").unlink()
         node.recover()
-        assert node.start().retrieve("/file") == content
+        node.start()
+        assert {read(mount / str(number)) for number in range(20)} == {content}
 
 
 def test_a_recovery_from_the_backup_keeps_the_files_that_only_the_journal_has(folder, mount):
