@@ -151,11 +151,10 @@ def test_the_past_is_the_same_from_afar(folder):
 
     with FilesNode.with_disks(folder, 3, TOKENS).start() as node:
         node.store("/old", "content")
-        # The position and a replay leave out what is still in the journal.
+        # The position leaves out what is still in the journal.
         node.store_chunks()
         offset = next(line["position"] for line in objects(node.run("projections", "list", "--json")) if line["topic"] == "files")
         node.files("delete", "/old")
-        node.store_chunks()
         listing, replay = ["files", "list", "--as-of", offset], ["replay", "--projection", "files", "--as-of", offset, "--output"]
         # A crash has left this behind.
         write(node.data / ".tmp-past/tables.sqlite", "damaged")

@@ -228,6 +228,7 @@ def test_policy_without_parity_is_refused(folder):
 def test_listing_shows_an_earlier_time_or_offset(node):
     store_many(node)
     node.store("/race", b"race")
+    node.store_chunks()
     before = node.paths()
     # Events have milliseconds.
     moment = datetime.datetime.now(datetime.UTC) + datetime.timedelta(milliseconds=2)

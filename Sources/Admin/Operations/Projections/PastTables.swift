@@ -2,9 +2,11 @@ import AdminGateway
 import CommandLine
 import DeclaredProjections
 import Disk
+import FileService
 import Glibc
 import Lifecycle
 import Log
+import Namespace
 import Node
 package import Projections
 import Publishing
@@ -23,6 +25,10 @@ extension NodeCall {
     of projection: some Projection, asOf bound: String,
     _ body: (FilePath, _ offsets: Int64, EventLoop) async throws -> Void
   ) async throws {
+    if projection is NamespaceDomain {
+      // The last changes are still in the journal. A node that cannot flush them reports that, and its past stays readable.
+      try? await node.serving?.started(FilesFeature.self)?.service.flushJournal()
+    }
     try await withTables(asOf: bound, body) { file, end, loop in
       let log = try node.configuration.storedEvents(on: loop, writer: node.startedLog)
       let ends = try await Replay(projection, from: log).build(file, to: end, on: loop)
