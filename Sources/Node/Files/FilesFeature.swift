@@ -203,7 +203,12 @@ package struct FilesFeature: NodeFeature {
     settings.threadsPerDisk = configuration.threads
     settings.monitoring.checkInterval = configuration.diskCheckInterval
     settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
-    return try ChunkStore(settings, pool: pool, time: scope.time, log: scope.logger)
+    let chunks = try ChunkStore(settings, pool: pool, time: scope.time, log: scope.logger)
+    scope.onStop { _ in
+      // A recovery opens the disks again in the same process, so their locks must end. A removal fails only if the disk is gone already.
+      for disk in chunks.disks where !scope.isServing { try? chunks.removeDisk(disk.number) }
+    }
+    return chunks
   }
 
   private func warnOfMissingDisks(of chunks: ChunkStore, for coding: StripeCoding, _ logger: Logger) {
