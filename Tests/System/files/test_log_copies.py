@@ -157,10 +157,13 @@ def test_synced_content_that_full_disks_have_refused_survives_the_loss_of_the_da
                 run(["dd", "if=/dev/zero", f"of={disk.path}/filler-{size}", f"bs={size}", "conv=fsync"], code=1)
         node.stop()
         assert node.lines("storing small files failed")
+        node.settings |= {"history.files": "1s"}
+        node.start().wait_until("the refusal to trim", lambda: "small files wait in the journal" in node.process.output())
+        node.kill()
         lose(folder, "data")
+        node.recover()
         for disk in disks:
             (disk.path / "filler-1M").unlink()
-        node.recover()
         node.start()
         assert {read(mount / str(number)) for number in range(20)} == {content}
 

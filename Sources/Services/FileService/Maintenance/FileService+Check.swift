@@ -195,7 +195,8 @@ extension FileService {
         }
       }
       let (stripe, used) = (listed.stripe, listed.stripe.disks.filter { $0 != 0 })
-      if finding.damage.count > stripe.parityChunks {
+      if finding.damage.count > stripe.parityChunks, !chunks.isDeferred(location(of: stripe, in: listed.file))
+      {
         finding.unreadable = "\(finding.damage.count) of \(stripe.disks.count) chunks are damaged"
       }
       finding.isCrowded = Set(used).count < used.count && writable >= stripe.disks.count

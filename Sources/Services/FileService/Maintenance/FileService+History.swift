@@ -10,6 +10,10 @@ extension FileService: HistoryDependent {
     // A start compares the log with its copies by their events, so one event has to remain.
     if checkpointer.end <= offset.value { _ = try await submit(.skipNumbers(count: 1, next: 0)) }
     try await checkpointer.sync(erases: true)
+    // The copies of the journal apply only to a log that still has their checkpoint.
+    guard chunks.failedStripes.isEmpty else {
+      throw HistoryObstacle("small files wait in the journal for disks")
+    }
     try await logCopies?.release(before: offset)
   }
 }

@@ -257,10 +257,9 @@ public struct Rebuilder: Sendable {
         if damage.allSatisfy({ $0.kind == .diskOffline && $0.disk.map(rules.isGivenUp) == false }) {
           outcomes.append(.unchanged)
         } else if damage.count > listed.stripe.parityChunks {
-          if try await service.stripe(listed.id)?.stripe == listed.stripe {
-            service.record(
-              damage, of: service.location(of: listed.stripe, in: listed.file), checked: .quick,
-              isUnreadable: true)
+          let stripe = service.location(of: listed.stripe, in: listed.file)
+          if !chunks.isDeferred(stripe), try await service.stripe(listed.id)?.stripe == listed.stripe {
+            service.record(damage, of: stripe, checked: .quick, isUnreadable: true)
           }
           outcomes.append(.unchanged)
         } else {
