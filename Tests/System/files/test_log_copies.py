@@ -158,7 +158,7 @@ def test_synced_content_that_full_disks_have_refused_survives_the_loss_of_the_da
         node.stop()
         assert node.lines("storing small files failed")
         node.settings |= {"history.files": "1s"}
-        node.start().wait_until("the refusal to trim", lambda: "small files wait in the journal" in node.process.output())
+        node.start().wait_until("the refusal to trim", lambda: "small files wait" in node.command("status", code=None).stdout)
         node.kill()
         lose(folder, "data")
         node.recover()
