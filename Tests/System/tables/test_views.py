@@ -149,12 +149,18 @@ def test_files_are_followed_through_renames_kills_and_a_rebuild(folder, store, s
     node.add_user("root", "ab" * 32, "role=admin")
     node.start()
     copy, choices, directories = Copy("files.files"), random.Random(seed), []
+
+    def follow():
+        # Only a query through the node waits for the changes that are still in the journal.
+        fetch(node, "files/queries/stat", path="/")
+        return copy.follow(node)
+
     with Client(node, "root") as client:
         photos = client.Mkdir(parent=1, name=b"photos", mode=0o1750).attr.ino
         for name in SHOWN:
             client.Symlink(parent=client.Mkdir(parent=photos, name=name, mode=0o755).attr.ino, name=b"link", target=name)
         file_id = node.store("/photos/plain/cat.jpg", "meow")
-        found = {row["path"]: row for row in copy.follow(node)}
+        found = {row["path"]: row for row in follow()}
         assert [found[f"/photos/{shown}/link"]["target"] for shown in SHOWN.values()] == list(SHOWN.values())
         assert found["/photos"].items() >= {"directory": "/", "kind": "directory", "mode": "1750"}.items()
         cat = found["/photos/plain/cat.jpg"]
@@ -169,7 +175,7 @@ def test_files_are_followed_through_renames_kills_and_a_rebuild(folder, store, s
 
         before = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
         client.Rename(old_parent=1, old_name=b"photos", new_parent=1, new_name=b"album")
-        assert {row["path"] for row in copy.follow(node)} == {path.replace("photos", "album") for path in found}
+        assert {row["path"] for row in follow()} == {path.replace("photos", "album") for path in found}
         assert wait(
             "the past", lambda: fetch(node, "files/queries/stat", path=cat["path"], _as_of=before), ignoring=KeyError
         ) == [cat]
@@ -177,15 +183,16 @@ def test_files_are_followed_through_renames_kills_and_a_rebuild(folder, store, s
     for _ in range(20 if long else 1):
         with Client(node, "root") as client:
             change_names(client, directories, choices, 100)
-            copy.follow(node)
+            follow()
             change_names(client, directories, choices, choices.randrange(1, 20))
             node.kill()
-        copy.follow(node.start())
+        node.start()
+        follow()
 
     node.run("replay", "--projection=files")
     assert int(node.wait_for_lines("change topic is current", 2)[-1]["differences"]) == 0
     node.store("/after", "the swap")
-    assert "/after" in [row["path"] for row in copy.follow(node)]
+    assert "/after" in [row["path"] for row in follow()]
     assert not node.settle().lines("publishing changes failed")
     node.verify_and_stop()
 
