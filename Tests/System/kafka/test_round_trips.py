@@ -33,11 +33,11 @@ def test_a_small_write_takes_one_transaction(folder):
     for topic in ("marks", "visits"):
         node.run("log", "topic", "create", topic)
     wait("the first upload", lambda: put("/file"), ignoring=OSError)
-    before = transactions("files")
+    before = transactions("varve.journal.files")
     for number in range(10):
         assert put(f"/{number // 2}")
     # The scrubber may add a few.
-    assert 10 <= transactions("files") - before < 20
+    assert 10 <= transactions("varve.journal.files") - before < 20
 
     before = transactions("visits")
     node.run("log", "append", "visits", '{"path": "/"}')
