@@ -237,6 +237,8 @@ def test_listing_shows_an_earlier_time_or_offset(node):
     offset = next(json.loads(line)["position"] for line in projections.splitlines() if '"files"' in line)
     node.files("delete", "/race")
     node.store("/later", b"later")
+    # The command replays the topic itself, so it lacks what is still in the journal.
+    node.store_chunks()
     assert node.paths("--as-of", moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")) == before
     assert node.paths("--as-of", str(offset)) == before
     assert node.files("list", "--as-of", "0") == "No files stored.\n"
