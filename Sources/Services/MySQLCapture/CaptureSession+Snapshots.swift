@@ -28,6 +28,8 @@ extension CaptureSession {
       ["tables": .int(lockedTable == nil ? snapshots.count : 1), "position": .describing(view.binlog)])
     if position == nil {
       position = try await server.checked(view, replicaID: source.serverID)
+      // The binlog before the first position is never read, and may have created or dropped tables since they were listed.
+      try await readAgain { !hasFailed($0) }
     } else if var reached = position, reached.server == view.server, reached.binlog == view.binlog {
       if !isPositionChecked { reached = try await server.checked(reached, replicaID: source.serverID) }
       // The first view may have lacked the ids of transactions that were just being committed to other tables. This view includes their rows.

@@ -80,12 +80,27 @@ def test_a_transaction_goes_on_after_a_rollback_to_a_savepoint(folder, server):
     compare(server, node)
 
 
+def wait_for_lock(server, node):
+    query = "SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE = 'Waiting for table metadata lock'"
+    node.wait_until("the snapshot to reach the lock", lambda: server.sql(query))
+
+
+@pytest.mark.parametrize("release", [MARIADB])
+def test_a_table_that_is_created_just_before_the_first_position_is_read(folder, server):
+    server.sql("CREATE DATABASE shop", "CREATE TABLE shop.locked (a int) ENGINE=MyISAM")
+    with server.connect(database="shop") as connection:
+        connection.query("LOCK TABLES locked WRITE")
+        node = CaptureNode(folder / "node", server, ["shop.*"]).start()
+        wait_for_lock(server, node)
+        server.sql("CREATE TABLE shop.late (id int PRIMARY KEY) SELECT 1 AS id")
+    node.wait_until("the first position", node.is_streaming)
+    catch_up(server, node)
+    compare(server, node)
+
+
 @pytest.mark.parametrize("release", [MARIADB])
 @pytest.mark.parametrize("is_killed", [False, True], ids=["running", "killed"])
 def test_tables_that_are_renamed_before_their_turn_in_a_snapshot_are_read(folder, server, is_killed):
-    def is_waiting():
-        return server.sql("SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE = 'Waiting for table metadata lock'")
-
     def for_each_table(statement):
         server.sql(*(statement.format(name) for name in ("a_locked", "b_replaced", "c_renamed")), database="shop")
 
@@ -98,7 +113,7 @@ def test_tables_that_are_renamed_before_their_turn_in_a_snapshot_are_read(folder
     with server.connect(database="shop") as connection:
         connection.query("LOCK TABLES a_locked WRITE")
         node.start()
-        node.wait_until("the snapshot to reach the lock", is_waiting)
+        wait_for_lock(server, node)
         server.sql("RENAME TABLE b_replaced TO former, c_renamed TO b_replaced", database="shop")
         if is_killed:
             node.kill()
