@@ -105,6 +105,9 @@ import Testing
       try await client.write(Self.content, as: "file")
       await service.checkpoint()
       let dead = try #require(try await service.batch(after: .start).first).stripe.disks[0]
+      // The fault of a chunk must not outlast the chunk.
+      try flip(try #require(fixture.chunkPaths().first { $0.hasPrefix(fixture.disk(Int(dead))) }))
+      _ = try await service.check(.deep) { _ in }
       try FileManager.default.moveItem(atPath: fixture.disk(Int(dead)), toPath: fixture.disk(9))
       for _ in 1...3 { await service.chunks.checkDisks() }
       try await Rebuilder(service).improve()

@@ -30,10 +30,12 @@ extension FileService {
   /// - Parameters:
   ///   - depth: the depth to which all chunks were checked; nil after a read, which has seen only some.
   ///   - isUnreadable: true if the content is lost. It may be so although no single chunk is to blame.
+  ///   - replaced: the chunks that a repair has just written to other disks. Their known faults were those of the former files.
   /// - Returns: false if the list is full.
   @discardableResult
   func record(
-    _ found: [ChunkDamage], of stripe: StoredStripe, checked depth: CheckDepth?, isUnreadable: Bool = false
+    _ found: [ChunkDamage], of stripe: StoredStripe, checked depth: CheckDepth?, isUnreadable: Bool = false,
+    replaced: [Int] = []
   ) -> Bool {
     let place = DamageList.Place.stripe(origin: stripe.fileID, index: stripe.index, version: stripe.version)
     var faults = DamageList.Faults()
@@ -46,6 +48,7 @@ extension FileService {
       // An entry without faults comes from another node, and waits for a deep check.
       if list[place]?.faults.isEmpty == true && faults.isEmpty && depth != .deep { return }
       fits = list.record(faults, at: place, now: time.wall.seconds, isLost: isUnreadable) { chunk, needed in
+        if replaced.contains(chunk) { return true }
         guard let depth, depth.rawValue >= needed else { return false }
         return !found.contains { $0.chunk == chunk && $0.kind == .diskOffline }
       }

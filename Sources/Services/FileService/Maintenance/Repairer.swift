@@ -63,16 +63,20 @@ struct Repairer: Sendable {
     }
     let online = chunks.disks.filter { $0.state == .online }.map(\.number)
     var results: [Result<[ChunkDamage], FileOperationError>] = []
-    for id in batch.map(\.id) {
+    for listed in batch {
       let result = await Result { () async throws(FileOperationError) -> [ChunkDamage] in
-        guard let repaired = try relocated[id]?.get() else { return [] }
+        guard let repaired = try relocated[listed.id]?.get() else { return [] }
         // The repair has read or written every chunk whose disk is online.
         let isWhole = repaired.disks.allSatisfy { $0.map(online.contains) ?? false }
         let missing = isWhole ? [] : try await service.damage(of: repaired, .quick)
-        service.record(missing, of: repaired, checked: onlyIfMissing ? .quick : .deep)
+        let replaced = zip(listed.stripe.disks, FileStripe(repaired).disks).enumerated().filter {
+          $1.0 != $1.1
+        }
+        service.record(
+          missing, of: repaired, checked: onlyIfMissing ? .quick : .deep, replaced: replaced.map(\.offset))
         if missing.isEmpty {
           service.counters.repairedStripes.add(1, ordering: .relaxed)
-          state.findings.withLock { $0.recordRepair(of: id) }
+          state.findings.withLock { $0.recordRepair(of: listed.id) }
         }
         return missing
       }
