@@ -171,12 +171,15 @@ def test_a_follower_answers_as_the_leader_does(cluster, leader, follower):
 def test_permissions_and_revocations_hold_at_once(cluster, leader, follower, mount):
     leader(201, "MKCOL", "/home")
     leader(201, "PUT", "/home/file", b"secret")
-    key = cluster.command("access", "add", "ann", "--files=read", "--uid=4000", "--gid=4000").strip()
+    key = cluster.command("access", "add", "ann", "--files=append", "--uid=4000", "--gid=4000").strip()
     ann = {"Authorization": "Basic " + encoded(f"ann:{key}")}
     for path in ("home/file", "home"):
         for mode, status in ((0o700, 403), (0o755, 200)):
             (mount / path).chmod(mode)
             follower(status, "GET", "/home/file", **ann)
+    mount.chmod(0o777)
+    follower(201, "PUT", "/free", b"small", **ann)
+    follower(403, "PUT", "/.sync", b"small", **ann)
     cluster.command("access", "revoke", "ann")
     follower(401, "GET", "/home/file", **ann)
 

@@ -238,9 +238,6 @@ extension LocalFileOperations: LeaseGranting {
     if !hasLease(of: new.directory) {
       try await service.checkPathLocks(against: .name(new.name, in: new.directory), by: id)
     }
-    if service.chunks.isInCluster {
-      try service.checkReservedName(in: .create(new.node, name: new.name, in: new.directory, new.caller))
-    }
     try checkHandleCount()
     let file = try await service.create(new, as: try plan.get(), with: content)
     publish(.name(new.name, in: new.directory), .inode(new.directory))

@@ -80,18 +80,22 @@ extension FileService {
 
   /// Keeps the users who may write to the root directory from taking or moving `blobDirectory`.
   func checkReservedName(in command: NamespaceCommand) throws(FileOperationError) {
-    func check(_ name: ByteBuffer, in directory: InodeNumber, _ caller: Caller) throws(FileOperationError) {
+    func check(_ name: ByteBuffer, in directory: InodeNumber, _ user: UInt32) throws(FileOperationError) {
       guard directory == .root, name == ByteBuffer(Self.blobDirectory),
-        ![0, configuration.owner.user].contains(caller.user)
+        ![0, configuration.owner.user].contains(user)
       else { return }
       throw FileOperationError(.notPermitted, "/\(Self.blobDirectory) is reserved for the sync server")
     }
     switch command {
     case .create(_, let name, let directory, let caller), .link(_, let name, let directory, let caller):
-      try check(name, in: directory, caller)
+      try check(name, in: directory, caller.user)
     case .rename(let rename, let caller):
-      try check(rename.name, in: rename.directory, caller)
-      try check(rename.newName, in: rename.newDirectory, caller)
+      try check(rename.name, in: rename.directory, caller.user)
+      try check(rename.newName, in: rename.newDirectory, caller.user)
+    case .storeFile(let file, _, _):
+      try check(file.rename.newName, in: file.rename.newDirectory, file.access.user)
+    case .write(let change):
+      if let file = change.request.creation { try check(file.name, in: file.directory, file.caller.user) }
     default: break
     }
   }

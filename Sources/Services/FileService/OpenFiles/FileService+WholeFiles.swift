@@ -8,7 +8,9 @@ import Runtime
 /// The chunks of a small upload are written before the file exists, and one command records all of it.
 extension FileService {
   /// These errors prove that the command has no events.
-  private static let refusals: [ErrorNumber] = [.exists, .notFound, .stale, .isDirectory, .busy]
+  private static let refusals: [ErrorNumber] = [
+    .exists, .notFound, .stale, .isDirectory, .busy, .notPermitted,
+  ]
 
   /// - Parameter model: the file or directory whose policy applies.
   func store(_ bytes: ByteBuffer, as whole: WholeFile, like model: InodeNumber, by client: UUID)
@@ -64,5 +66,4 @@ extension FileService {
     }
     return content
   }
-
 }
