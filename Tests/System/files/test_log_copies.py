@@ -8,6 +8,7 @@ from random import randbytes
 
 import pytest
 
+from ..faults.test_flipped_bits import flip
 from ..harness import get, run
 from ..harness.disks import LoopDisk, cut_power
 from .files_node import BAD_CONFIGURATION, DATA_LOST, ISSUES_FOUND, FilesNode, read, write
@@ -166,6 +167,21 @@ def test_synced_content_that_full_disks_have_refused_survives_the_loss_of_the_da
             (disk.path / "filler-1M").unlink()
         node.start()
         assert {read(mount / str(number)) for number in range(20)} == {content}
+
+
+@pytest.mark.parametrize("damaged, position", [(["d0"], 100), (["d0", "d1"], 100), (["d0", "d1"], 0)])
+def test_a_recovery_says_so_if_all_copies_of_the_journal_are_damaged(folder, mount, damaged, position):
+    with start(folder, 3, NO_CHECKPOINTS) as node:
+        for name in "abcd":
+            fsync(write(mount / name, b"content"))
+        node.kill()
+        lose(folder, "data")
+        for disk in damaged:
+            flip(folder / disk / "log-copy/journal", position)
+        is_lost = damaged == holders(folder)
+        assert ("the journal are damaged" in node.recover(code=DATA_LOST if is_lost else 0)) == is_lost
+        node.start()
+        assert (mount / "d").exists() != is_lost
 
 
 def test_a_recovery_from_the_backup_keeps_the_files_that_only_the_journal_has(folder, mount):

@@ -70,6 +70,10 @@ struct DiskRecovery: ArgumentGroup {
           "the log lacks \(restored.givenUp.counted("event")) that an earlier repair gave up, so files may be missing or outdated"
         )
       }
+      if restored.lacksSyncedChanges {
+        report.lost.append(
+          "all copies of the journal are damaged, so the last synced changes of files may be missing")
+      }
       return report
     }
   }

@@ -62,9 +62,9 @@ public struct JournalCopies: Sendable {
     return frame
   }
 
-  /// Returns the entries up to the first frame that is torn, damaged, or of another checkpoint.
-  public static func parse(_ file: ByteBuffer) -> (anchor: LogEnd, entries: [JournalEntry])? {
-    var (rest, anchor, entries) = (file, LogEnd?.none, [JournalEntry]())
+  /// Returns the entries up to the first frame that is torn, damaged, or of another checkpoint, and the position of that frame.
+  public static func parse(_ file: ByteBuffer) -> (anchor: LogEnd, entries: [JournalEntry], end: Int)? {
+    var (rest, anchor, entries, end) = (file, LogEnd?.none, [JournalEntry](), 0)
     while rest.count >= headerBytes, let found = LogEnd(parsing: rest.split(LogEnd.byteCount)),
       found == anchor ?? found
     {
@@ -75,8 +75,24 @@ public struct JournalCopies: Sendable {
       anchor = found
       entries += intact
       rest.consume(min(rest.count, padding(after: headerBytes + length)))
+      end = file.count - rest.count
     }
-    return anchor.map { ($0, entries) }
+    return anchor.map { ($0, entries, end) }
+  }
+
+  /// Counts the frames that begin in some copy, and that no copy lets a reader reach. A power failure leaves at most one.
+  public static func unreadableFrames(in files: [ByteBuffer]) -> Int {
+    let reached = files.compactMap(parse)
+    var positions: Set<Int> = []
+    for file in files {
+      for position in stride(from: 0, through: file.count - headerBytes, by: DiskLogCopy.sectorBytes) {
+        guard let anchor = LogEnd(parsing: file.slice(from: position, count: LogEnd.byteCount)),
+          reached.allSatisfy({ ($0.anchor.next, $0.end) <= (anchor.next, position) })
+        else { continue }
+        positions.insert(position)
+      }
+    }
+    return positions.count
   }
 
   private static func entries(in batches: ByteBuffer) throws -> [JournalEntry] {
@@ -112,7 +128,7 @@ public struct JournalCopies: Sendable {
   private static func entries(of copy: DiskLogCopy, continuing files: Partition) async throws
     -> [JournalEntry]
   {
-    guard let (anchor, entries) = try await copy.journal().flatMap(parse), let last = entries.last,
+    guard let (anchor, entries, _) = try await copy.journal().flatMap(parse), let last = entries.last,
       last.next > (try await copy.logEnd()?.next ?? 0), anchor.next >= files.extent().first.value,
       try await files.contains(anchor)
     else { return [] }

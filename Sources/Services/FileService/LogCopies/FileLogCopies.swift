@@ -1,5 +1,6 @@
 import Chunks
 import CommandLine
+import Core
 package import Disk
 package import Log
 import Namespace
@@ -232,6 +233,11 @@ package struct FileLogCopies {
         hint:
           "\(Self.allDisks); if the copies are lost, --force gives these changes up, so \(Self.salvageFirst)")
     }
+    // The start that follows takes the entries of the journal, and reports the copies that cannot be read.
+    var journals: [ByteBuffer] = []
+    for copy in copies.values { if let file = try? await copy.journal() { journals.append(file) } }
+    let unreadable = JournalCopies.unreadableFrames(in: journals)
+    (report.endsAtDamage, report.lacksSyncedChanges) = (report.endsAtDamage || unreadable > 0, unreadable > 1)
     report.replaced = try damaged.compactMap { try $0.finish(replacedIn: log)?.string }
     return report
   }

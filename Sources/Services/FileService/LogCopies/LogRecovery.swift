@@ -15,6 +15,8 @@ public struct LogRecovery {
     public var last: Timestamp?
     /// True if all copies that go on after it are torn or damaged there.
     public var endsAtDamage = false
+    /// True if the copies of the journal have synced changes behind their damage.
+    public var lacksSyncedChanges = false
     /// The offsets of all topics that got a filler, because a repair had given up their events.
     public var givenUp: Int64 = 0
     /// False if no disk has a copy.
