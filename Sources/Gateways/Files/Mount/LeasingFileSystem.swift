@@ -58,20 +58,14 @@ final class LeasingFileSystem: FileOperations {
 
   private func keepLeases() async {
     while !Task.isCancelled {
-      if !held.withLock({ $0.hasLeases }) {
-        // The last call must follow a request that has outlasted its lease.
-        await requesting.lock()
-        requesting.unlock()
-      }
       let (kept, last) = held.withLock { ($0.serials, $0.lastSerial) }
-      var recalled: [UInt64] = []
-      do {
-        recalled = try await node.keepLeases(kept, through: last)
-        let isDone = keeping.withLock { task in
-          if kept.isEmpty && held.withLock({ $0.lastSerial }) == last { task = nil }
-          return task == nil
+      let recalled: [UInt64]
+      do throws(FileOperationError) {
+        if kept.isEmpty {
+          if try await finishKeeping(through: last) { return }
+          continue
         }
-        if isDone { return }
+        recalled = try await node.keepLeases(kept, through: last)
       } catch {
         logger.debug("waiting for recalls failed", ["cause": .error(error)])
         do { try await time.sleep(for: .seconds(1)) } catch { return }
@@ -81,6 +75,17 @@ final class LeasingFileSystem: FileOperations {
         await endLease(of: directory)
       }
     }
+  }
+
+  /// Tells the node that the mount has no leases, unless the mount has requested another one. No request overlaps this call, since a
+  /// new leader takes the call for the end of all leases that the mount had from the former leader.
+  private func finishKeeping(through last: UInt64) async throws(FileOperationError) -> Bool {
+    await requesting.lock()
+    defer { requesting.unlock() }
+    guard held.withLock({ $0.lastSerial }) == last else { return false }
+    _ = try await node.keepLeases([], through: last)
+    keeping.withLock { $0 = nil }
+    return true
   }
 
   /// Gives all leases back, after the last file is closed.
