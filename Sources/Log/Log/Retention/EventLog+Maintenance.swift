@@ -85,8 +85,10 @@ extension EventLog {
       if partition.extent().first == .zero { return nil }
       (settings.retentionAge, settings.retentionBytes) = (nil, nil)
     }
+    // A new segment takes many syncs, so a journal that is being written keeps its segment until that is full or old.
+    let isBusyJournal = partition.id.topic.isJournal && partition.extent().first < partition.nextOffset
     // A follower learns of its leader's new segment only with the next record, and a full log gets no next record at all.
-    if isComplete(partition) || isShortOfSpace || shared.quota.refuses(partition.id.topic),
+    if isComplete(partition) && !isBusyJournal || isShortOfSpace || shared.quota.refuses(partition.id.topic),
       partition.segmentStart(of: partition.nextOffset) < partition.extent().first
     {
       partition.updateWriterRequests { $0.seal = true }
@@ -98,7 +100,7 @@ extension EventLog {
         onDelete: { partition.metrics.deletedBytes.increment(by: UInt64($0)) })
       do throws(FileError) { return try retention.run(&history) } catch { throw .file(error) }
     }
-    // A journal gives up a segment at each checkpoint.
+    // A journal gives up a segment whenever its writers pause.
     if case .success(let part)? = part, part.segments > 0, !partition.id.topic.isJournal {
       shared.logger.info(
         "expired segments deleted",

@@ -50,6 +50,9 @@ extension TopicName {
 
   public var journal: TopicName { get throws(LogError) { try TopicName(Self.journalPrefix + text) } }
   public var isJournal: Bool { text.hasPrefix(Self.journalPrefix) }
+  var ownerOfJournal: TopicName? {
+    isJournal ? try? TopicName(String(text.dropFirst(Self.journalPrefix.count))) : nil
+  }
 }
 
 extension EventLog {
@@ -66,12 +69,12 @@ extension EventLog {
         topic: name.text, key: settings.cleanup != .compact ? "cleanup" : "partitions",
         reason: "a change topic keeps the latest record of every row, in one partition")
     }
-    if let old, name.isJournal,
-      settings.recordBytesMaximum < old.recordBytesMaximum
-        || settings.batchBytesMaximum < old.batchBytesMaximum
+    if let old, name.isJournal, case let lowersRecords = settings.recordBytesMaximum < old.recordBytesMaximum,
+      lowersRecords || settings.batchBytesMaximum < old.batchBytesMaximum
     {
       throw .invalidSetting(
-        topic: name.text, key: "record_bytes_maximum", reason: "a journal must take every batch of commands")
+        topic: name.text, key: lowersRecords ? "record_bytes_maximum" : "batch_bytes_maximum",
+        reason: "a journal must take every batch of commands")
     }
     guard configuration.completeTopics.contains(name.text) || name.text.hasPrefix(TopicName.orderPrefix)
     else { return }

@@ -397,8 +397,8 @@ extension EventLog {
         if let projection = entry.settings.guardedBy {
           throw .notAllowed("the topic \(name) is guarded; drop the projection \(projection) first")
         }
-        if let owner = self.topics.first(where: { (try? $0.name.journal) == name }) {
-          throw .notAllowed("\(name) has the last changes of \(owner.name); delete that topic first")
+        if let owner = name.ownerOfJournal, self.hasTopic(owner) {
+          throw .notAllowed("\(name) has the last changes of \(owner); delete that topic first")
         }
         if case .readOnly(let error) = self.metadata.status { throw error }
         if self.shared.replica != nil {
