@@ -178,8 +178,9 @@ def test_permissions_and_revocations_hold_at_once(cluster, leader, follower, mou
             (mount / path).chmod(mode)
             follower(status, "GET", "/home/file", **ann)
     mount.chmod(0o777)
-    follower(201, "PUT", "/free", b"small", **ann)
-    follower(403, "PUT", "/.sync", b"small", **ann)
+    for name, status in (("free", 201), (".sync", 403)):
+        follower(status, "PUT", f"/{name}", b"small", **ann)
+    follower(403, "PUT", "/.sync", iter([b"streamed"]), **ann)
     cluster.command("access", "revoke", "ann")
     follower(401, "GET", "/home/file", **ann)
 

@@ -149,7 +149,7 @@ extension FileRequest {
       acl: acl)
   }
 
-  /// Renames a staged file to `entry`, durably. It acts as root: the caller has checked the permissions.
+  /// Renames a staged file to `entry`, durably. The caller has checked the permissions.
   func publish(
     _ staged: StagedFile, _ inode: InodeNumber, as entry: Entry, _ access: FileAccess,
     attributesOf model: InodeNumber?
@@ -176,7 +176,8 @@ extension FileRequest {
     try server.checkNotRevoked(user)
     try await files.rename(
       staged.contentName, in: staged.directory, to: entry.path.name, in: entry.directory.inode,
-      entry.existing == nil ? .keep : .replace, as: .root)
+      entry.existing == nil ? .keep : .replace,
+      as: Caller(user: access.user, group: access.group, needsCheck: false))
     try await files.syncDirectory(entry.directory.inode)
     return file
   }
