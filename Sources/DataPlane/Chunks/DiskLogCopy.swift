@@ -209,7 +209,7 @@ public struct LogCopyDirectory: Sendable {
   private static let reserveName = "reserve"
   private static let dataDirectoryName = "data-directory"
   public static let logEndName = "end"
-  public static let journalName = "journal"
+  private static let journalName = "journal"
   private static let failureMarkName = "log-failed"
   private static let (digits, suffix) = (20, ".log")
   /// A segment exceeds its usual size only if it is a single batch, and no batch is larger than this.

@@ -64,8 +64,9 @@ let logCopyFuzz = FuzzTarget(name: "log-copy") { bytes in
   if let end = LogEnd(parsing: input) { law(end.encoded == input, "the end of the log has one encoding") }
   // The fuzzer rarely finds the checksum of a frame.
   for file in [input, JournalCopies.frame(input, after: LogEnd(next: 1, checksum: 0, milliseconds: 0))] {
-    let unreadable = JournalCopies.unreadableFrames(in: [file])
-    law(JournalCopies.unreadableFrames(in: [file, file]) == unreadable, "an equal copy adds no frame")
+    let first = JournalCopies.frames(in: file).first
+    law(
+      JournalCopies.parse(file).map { $0.anchor == first?.anchor } ?? true, "a search finds the first frame")
     for entry in JournalCopies.parse(file)?.entries ?? [] {
       law(entry.next - entry.first == entry.events.count, "an entry has an event for each of its offsets")
     }

@@ -184,6 +184,17 @@ def test_a_recovery_says_so_if_all_copies_of_the_journal_are_damaged(folder, mou
         assert (mount / "d").exists() != is_lost
 
 
+def test_damaged_copies_of_the_journal_are_no_loss_after_a_checkpoint(folder, mount):
+    with start(folder, 3, NO_CHECKPOINTS) as node:
+        for name in "abcd":
+            fsync(write(mount / name, b"content"))
+        node.stop()
+        lose(folder, "data")
+        for disk in holders(folder):
+            flip(folder / disk / "log-copy/journal", 100)
+        assert "damaged" not in node.recover()
+
+
 def test_a_recovery_from_the_backup_keeps_the_files_that_only_the_journal_has(folder, mount):
     with start(folder, 3, NO_CHECKPOINTS) as node:
         node.command("backup", "create", folder / "backups")

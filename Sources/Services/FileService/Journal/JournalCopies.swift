@@ -80,19 +80,11 @@ public struct JournalCopies: Sendable {
     return anchor.map { ($0, entries, end) }
   }
 
-  /// Counts the frames that begin in some copy, and that no copy lets a reader reach. A power failure leaves at most one.
-  public static func unreadableFrames(in files: [ByteBuffer]) -> Int {
-    let reached = files.compactMap(parse)
-    var positions: Set<Int> = []
-    for file in files {
-      for position in stride(from: 0, through: file.count - headerBytes, by: DiskLogCopy.sectorBytes) {
-        guard let anchor = LogEnd(parsing: file.slice(from: position, count: LogEnd.byteCount)),
-          reached.allSatisfy({ ($0.anchor.next, $0.end) <= (anchor.next, position) })
-        else { continue }
-        positions.insert(position)
-      }
+  /// Finds the beginnings of all frames, also of those behind damage and those of earlier checkpoints.
+  public static func frames(in file: ByteBuffer) -> [(position: Int, anchor: LogEnd)] {
+    stride(from: 0, through: file.count - headerBytes, by: DiskLogCopy.sectorBytes).compactMap { position in
+      LogEnd(parsing: file.slice(from: position, count: LogEnd.byteCount)).map { (position, $0) }
     }
-    return positions.count
   }
 
   private static func entries(in batches: ByteBuffer) throws -> [JournalEntry] {
@@ -123,6 +115,23 @@ public struct JournalCopies: Sendable {
     }
     for entry in longest { try await journal.partition.append([entry.record], waitsForSync: false) }
     try await journal.flush()
+  }
+
+  /// Counts the frames of the log's last checkpoint that no copy lets a reader reach. A power failure leaves at most one.
+  static func unreadableFrames(in copies: [DiskLogCopy], continuing files: Partition) async throws -> Int {
+    var (journals, recorded) = ([ByteBuffer](), Int64(0))
+    for copy in copies {
+      // `restore` reports a copy that cannot be read.
+      if let file = try? await copy.journal() { journals.append(file) }
+      recorded = max(recorded, (try? await copy.logEnd())?.next ?? 0)
+    }
+    let found = journals.flatMap(frames).filter { $0.anchor.next >= recorded }
+    for anchor in Set(found.map(\.anchor)).sorted(by: { $0.next > $1.next })
+    where try await files.contains(anchor) {
+      let reached = journals.compactMap(parse).filter { $0.anchor == anchor }.map(\.end).max() ?? 0
+      return Set(found.filter { $0.anchor == anchor && $0.position >= reached }.map(\.position)).count
+    }
+    return 0
   }
 
   private static func entries(of copy: DiskLogCopy, continuing files: Partition) async throws

@@ -35,11 +35,9 @@ struct CopyChoice {
   let now: Int64
   let files = LocalFileSystem()
 
-  /// Sets aside a disk's copies of the log and of the journal, and its record of the log's end.
+  /// Sets aside a disk's copies and its record of the log's end.
   func disregard(_ disk: FilePath, topics: [CopiedTopic] = CopiedTopic.allCases) throws {
-    let names =
-      [LogCopyDirectory.journalName, LogCopyDirectory.logEndName]
-      + topics.filter { $0 != .files }.map(\.rawValue)
+    let names = [LogCopyDirectory.logEndName] + topics.filter { $0 != .files }.map(\.rawValue)
     for name in names + [CopiedTopic.files.rawValue] { try setAside(disk / DiskLogCopy.directoryName / name) }
   }
 

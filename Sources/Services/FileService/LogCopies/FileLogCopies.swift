@@ -1,6 +1,5 @@
 import Chunks
 import CommandLine
-import Core
 package import Disk
 package import Log
 import Namespace
@@ -233,10 +232,8 @@ package struct FileLogCopies {
         hint:
           "\(Self.allDisks); if the copies are lost, --force gives these changes up, so \(Self.salvageFirst)")
     }
-    // The start that follows takes the entries of the journal, and reports the copies that cannot be read.
-    var journals: [ByteBuffer] = []
-    for copy in copies.values { if let file = try? await copy.journal() { journals.append(file) } }
-    let unreadable = JournalCopies.unreadableFrames(in: journals)
+    let unreadable = try await JournalCopies.unreadableFrames(
+      in: Array(copies.values), continuing: log.partition(of: .files))
     (report.endsAtDamage, report.lacksSyncedChanges) = (report.endsAtDamage || unreadable > 0, unreadable > 1)
     report.replaced = try damaged.compactMap { try $0.finish(replacedIn: log)?.string }
     return report
