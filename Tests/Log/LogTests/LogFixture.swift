@@ -22,8 +22,11 @@ struct LogFixture {
     self.pool = try pool ?? BlockingPool(name: "test", threads: 2, queueLimit: 64)
   }
 
-  func open(registry: MetricRegistry = MetricRegistry()) async throws -> EventLog {
+  func open(registry: MetricRegistry = MetricRegistry(), completeTopics: Set<String> = []) async throws
+    -> EventLog
+  {
     var configuration = EventLog.Configuration(path: path)
+    configuration.completeTopics = completeTopics
     // Otherwise a slow test would have its segments rolled in the middle. Tests of maintenance have a manual clock.
     configuration.maintenanceInterval = .seconds(86_400)
     return try await EventLog.open(configuration, files: files, pool: pool, registry: registry)

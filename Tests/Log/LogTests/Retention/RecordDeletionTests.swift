@@ -2,6 +2,7 @@ import Core
 import Disk
 import Runtime
 import SimulatedDisk
+import TestKit
 import Testing
 
 @testable import Log
@@ -93,6 +94,20 @@ struct RecordDeletionTests {
       try await log.applyRetention(Self.name)
       #expect(partition.table.segments.map(\.base) == Array(bases[2...]))
       #expect(partition.extent().first.value == bases[2] + 1)
+    }
+  }
+
+  @Test(arguments: [Int64(1), 2])
+  func `a journal gets a new segment only when all its entries are deleted`(start: Int64) async throws {
+    let (fixture, name) = (try LogFixture(), try Self.name.journal)
+    try await TestKit.withLog(fixture.open(completeTopics: [name.text])) { log in
+      let partition = try await log.createTopic(name).partitions[0]
+      try await partition.append([Record("a"), Record("b")])
+      try await log.deleteRecords(in: partition.id, before: LogOffset(start))
+      try await log.applyRetention(name)
+      // The writer has handled its requests before it takes the second of these.
+      for text in ["c", "d"] { try await partition.append(Record(text)) }
+      #expect((partition.table.segments.last?.base == 0) == (start == 1))
     }
   }
 
