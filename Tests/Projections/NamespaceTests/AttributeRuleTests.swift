@@ -126,20 +126,6 @@ import Testing
     }
   }
 
-  @Test(arguments: [(UInt32(1), 9, false), (1, 11, true), (2, 0, true)])
-  func `a directory that keeps its owner takes no event within a tick`(
-    user: UInt32, milliseconds: Int, takesEvent: Bool
-  ) async throws {
-    try await NamespaceFixture.with { tree in
-      try await tree.run(.mkdir("/d"), as: .alice)
-      let before = try await tree.attributes("/d")
-      tree.advanceClock(by: .milliseconds(milliseconds))
-      let change = AttributeChange(user: user, group: before.group)
-      try await tree.check(Rule(.carol, .set("/d", change), .notPermitted), Rule(.root, .set("/d", change)))
-      #expect(try await (tree.attributes("/d") != before) == takesEvent)
-    }
-  }
-
   @Test("Times rise within a millisecond, and when the system's clock is set back") func times() async throws
   {
     try await NamespaceFixture.with { tree in

@@ -12,9 +12,6 @@ struct NamespaceDecider {
   /// Events that take effect together, and the attributes of their inode afterwards.
   typealias Change = (events: [NamespaceEvent], attributes: FileAttributes)
 
-  /// The longest tick of the clock from which Linux takes the times of files.
-  private static let tickNanoseconds: Int64 = 10_000_000
-
   let queries: NamespaceQueries
   let now: Timestamp
   let newIdentifier: () -> UUID
@@ -34,7 +31,7 @@ struct NamespaceDecider {
       try await remove(name, in: directory, for: replacement, caller)
     case .rename(let rename, let caller): try await self.rename(rename, caller)
     case .setAttributes(let change, let inode, let caller):
-      try setUnlessInvisible(change, of: try await existing(inode), caller)
+      accepted(try set(change, of: try await existing(inode), caller), about: inode)
     case .access(let inode, let time): access(inode, at: time)
     case .write(let change):
       if let file = change.request.creation {
@@ -419,18 +416,6 @@ struct NamespaceDecider {
   }
 
   // MARK: Attributes
-
-  /// `tar` gives each directory the owner that the directory has already, just after setting its times. Such a call changes only
-  /// `ctime`, and within one tick of a kernel's clock not even that.
-  private func setUnlessInvisible(_ change: AttributeChange, of old: FileAttributes, _ caller: Caller)
-    throws(DecisionFailure) -> Decision<NamespaceDomain>
-  {
-    let changed = try set(change, of: old, caller)
-    let isInvisible =
-      old.kind == .directory && change == AttributeChange(user: old.user, group: old.group)
-      && now.nanoseconds - old.changed.nanoseconds < Self.tickNanoseconds
-    return accepted(isInvisible ? ([], old) : changed, about: old.inode)
-  }
 
   func set(_ change: AttributeChange, of attributes: FileAttributes, _ caller: Caller) throws(DecisionFailure)
     -> Change
