@@ -77,7 +77,7 @@ final class LeasingFileSystem: FileOperations {
     }
   }
 
-  /// Tells the node that the mount has no leases, unless the mount has requested another one. No request overlaps this call, since a
+  /// Reports to the node that the mount has no leases, unless the mount has requested another one. No request overlaps this call, since a
   /// new leader takes the call for the end of all leases that the mount had from the former leader.
   private func finishKeeping(through last: UInt64) async throws(FileOperationError) -> Bool {
     await requesting.lock()
