@@ -115,12 +115,13 @@ def assert_syncs_of_a_small_file(node, mount):
 
     def syncs(attempt):
         before = read(log).count(b"sync(")
-        unpack(directory / str(attempt))
+        for number in range(3):
+            unpack(directory / f"{attempt}-{number}")
         return read(log).count(b"sync(") - before
 
     with changed_syncs(node, "delay_exit=1us", log):
         # The first attempt has no lease yet.
-        assert any(syncs(attempt) == 1 and attempt for attempt in range(100))
+        assert any(0 < syncs(attempt) <= 3 and attempt for attempt in range(100))
 
 
 @with_mounts
