@@ -171,18 +171,24 @@ def test_a_follower_answers_as_the_leader_does(cluster, leader, follower):
 def test_permissions_and_revocations_hold_at_once(cluster, leader, follower, mount):
     leader(201, "MKCOL", "/home")
     leader(201, "PUT", "/home/file", b"secret")
-    key = cluster.command("access", "add", "ann", "--files=append", "--uid=4000", "--gid=4000").strip()
+    key = cluster.command("access", "add", "ann", "--files=read", "--uid=4000", "--gid=4000").strip()
     ann = {"Authorization": "Basic " + encoded(f"ann:{key}")}
     for path in ("home/file", "home"):
         for mode, status in ((0o700, 403), (0o755, 200)):
             (mount / path).chmod(mode)
             follower(status, "GET", "/home/file", **ann)
-    mount.chmod(0o777)
-    for name, status in (("free", 201), (".sync", 403)):
-        follower(status, "PUT", f"/{name}", b"small", **ann)
-    follower(403, "PUT", "/.sync", iter([b"streamed"]), **ann)
     cluster.command("access", "revoke", "ann")
     follower(401, "GET", "/home/file", **ann)
+
+
+@pytest.mark.needs("root", "fuse")
+def test_no_upload_takes_the_directory_of_the_sync_server(cluster, follower, mount):
+    key = cluster.command("access", "add", "bob", "--files=append", "--uid=4003", "--gid=4003").strip()
+    bob = {"Authorization": "Basic " + encoded(f"bob:{key}")}
+    mount.chmod(0o777)
+    follower(201, "PUT", "/free", b"small", **bob)
+    for body in (b"small", iter([b"streamed"])):
+        follower(403, "PUT", "/.sync", body, **bob)
 
 
 @pytest.mark.needs("root", "fuse")
