@@ -102,7 +102,7 @@ extension NeedleError: CustomStringConvertible {
     case .insufficientSpace(let id, let needed, let free):
       "insufficient free space for compaction: volume \(id) needs \(needed) bytes, \(free) are free"
     case .offsetWidth(let path, let found):
-      "\(path) was written with offsets of \(found) bytes: start with the same width"
+      "\(path) was written with offsets of \(found) bytes: start with -index.offsetBytes=\(found), or without that flag"
     case .file(let error): "\(error)"
     case .stopped(let id): "volume \(id) is closed"
     case .overloaded(let id, let waiting): "volume \(id): write queue is full, \(waiting) waiting"

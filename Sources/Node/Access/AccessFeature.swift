@@ -212,7 +212,7 @@ private struct Exposure {
 
 extension NodeConfiguration {
   /// Throws if no client could use the Kafka port or the gRPC port.
-  package func requireClients() throws {
+  func requireClients() throws {
     if KafkaFeature.isEnabled(in: self) {
       try requireClients(of: "kafka", anonymous: kafka.anonymousPermission(access), key: "kafka.anonymous")
     }
@@ -222,12 +222,11 @@ extension NodeConfiguration {
   }
 
   /// Throws if no client could use a port. A node whose log has had principals passes, so that it starts after the last is revoked.
-  /// So does a node of a cluster, which may not have copied them yet.
   private func requireClients(of port: String, anonymous: LogAccess.Permission, key: String) throws {
     let topic = PartitionID(try AccessDomain().topic, 0).directoryName
     var rules = try access.access()
     rules.anonymous = anonymous
-    guard rules.isClosed, !isInCluster,
+    guard rules.isClosed,
       try !LocalFileSystem().exists(LogDirectories(data: dataPath).log / topic)
     else { return }
     throw CommandFailure(

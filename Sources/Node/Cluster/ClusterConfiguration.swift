@@ -84,6 +84,10 @@ package struct BootstrapConfiguration: ConfigurationSection {
   package var nodes: [String: String] = [:]
   package var secret: Secret?
   package init() {}
+
+  /// The node that creates the cluster, and the only one that may begin with data.
+  package var founder: String? { nodes.keys.min() }
+
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key("name", \.name, .string(bytes: 1...63), "Name of a new cluster.")
     section.map(

@@ -4,12 +4,15 @@ import Configuration
 extension NodeConfiguration {
   /// The checks of a start that open nothing, and so can be made beside a running node.
   package func checkForStart() throws {
-    try checkCombinations(inCluster: !cluster.bootstrap.nodes.isEmpty)
+    let bootstraps = !cluster.bootstrap.nodes.isEmpty
+    try checkCombinations(inCluster: bootstraps)
     try logDirectories.requireOwnFormat()
     try requireEngineOfCluster()
     if isOnKafka { try requireKeyFiles() }
     _ = try defaultTopicSettings()
     for port in ClientPort.allCases { _ = try tlsEntry(of: port) }
+    // A node of a cluster may not have copied the principals yet.
+    if !bootstraps && !isInCluster { try requireClients() }
   }
 
   /// Throws if settings exclude each other, and names each with its reason. docs/reference/combinations.md lists them.

@@ -23,7 +23,6 @@ package struct KafkaFeature: NodeFeature {
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     (configuration, anonymous) = (node.kafka, node.kafka.anonymousPermission(node.access))
     server = try node.kafkaServer(tls: try context.tls(of: .kafka, in: node, applicationProtocols: []))
-    try node.requireClients()
     peers = KafkaPeers(context)
   }
 

@@ -22,7 +22,6 @@ struct GRPCFeature: NodeFeature {
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     http = try context.server(of: .grpc, in: configuration, relayedAs: Self.listener)
     calls = configuration.isInCluster ? PeerMethod("log-call", context.calls) : nil
-    try configuration.requireClients()
   }
 
   func start(_ scope: FeatureScope) async throws {

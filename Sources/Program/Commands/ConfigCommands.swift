@@ -57,10 +57,7 @@ struct ConfigCheckCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let configuration = try options.load(console).value
-    try configuration.checkForStart()
-    // A new cluster gets its principals from its first node.
-    if configuration.cluster.bootstrap.nodes.isEmpty { try configuration.requireClients() }
+    try options.load(console).value.checkForStart()
     try console.print("the configuration is valid")
   }
 }

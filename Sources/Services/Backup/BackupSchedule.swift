@@ -1,4 +1,5 @@
 package import Core
+package import Disk
 import Runtime
 
 /// The last complete backup of a node, as the file `last-backup` has it. Times are milliseconds since 1970.
@@ -30,6 +31,11 @@ package struct LastBackup: Equatable, Sendable {
     var bytes = ByteBuffer("\(id) \(time) \(verified) \(location)")
     bytes.append(bigEndian: [bytes].checksum)
     return bytes
+  }
+
+  /// Replaces the file in a data directory. It blocks.
+  package func store(in data: FilePath) throws {
+    try LocalFileSystem().replace(atomically: data / Self.fileName, with: encoded())
   }
 }
 

@@ -80,12 +80,23 @@ package struct VolumeBackup: Sendable {
     .compactMap { $0.first { !$0.hasSuffix(VolumeFile.shardJournal.rawValue) } }.sorted()
   }
 
-  package func restore(_ source: RestoreSource) async throws {
+  /// Says what a restore puts into each directory, so that an operator can check the order of the directories.
+  package func plan(restoring source: RestoreSource) throws -> [String] {
+    let paths = try places(of: source).map(\.1)
+    return directories.map { directory in
+      let names = paths.filter { $0.parent == directory && $0.name != Self.identityName }.map(\.name).sorted()
+      let examples =
+        names.isEmpty ? "" : ": " + names.prefix(4).joined(separator: ", ") + (names.count > 4 ? ", …" : "")
+      return "\(directory) gets \(names.count.counted("file"))\(examples)"
+    }
+  }
+
+  private func places(of source: RestoreSource) throws -> [(BackupEntry, FilePath)] {
     guard source.last.source == .volumes else {
       throw CommandFailure(
         .usage, "\(source.repository.location) has the backups of a node", hint: "leave out --volumes")
     }
-    let placed = try source.last.entries(of: .volume).map { entry in
+    return try source.last.entries(of: .volume).map { entry in
       let name = FilePath(entry.key.name)
       guard let place = Int(name.parent.string), directories.indices.contains(place) else {
         throw CommandFailure(
@@ -94,6 +105,10 @@ package struct VolumeBackup: Sendable {
       }
       return (entry, directories[place] / name.name)
     }
+  }
+
+  package func restore(_ source: RestoreSource) async throws {
+    let placed = try places(of: source)
     for directory in directories where !placed.contains(where: { $0.1.parent == directory }) {
       source.repository.observer.warn("the backup has no files for \(directory)")
     }

@@ -5,6 +5,9 @@ public import Core
 /// An entry makes a node report a place and examine it again. Nothing is deleted or overwritten only because
 /// of an entry, so a list that is outdated or incomplete costs no data.
 public struct DamageList: Equatable, Sendable {
+  /// The file that has the list of a volume server, in its first directory.
+  public static let volumeServerFileName = "varve.damage"
+
   public enum Place: Hashable, Sendable {
     /// A segment of this node's log.
     case segment(partition: String, base: Int64)

@@ -45,6 +45,8 @@ final class SimulatedHolder: ChunkTransport {
 
   var reads: Int { state.withLock { $0.reads } }
 
+  var problems: [String] { state.withLock { $0.holder }.problems }
+
   func set(_ network: Network) { state.withLock { $0.network = network } }
 
   func cutPower() throws {

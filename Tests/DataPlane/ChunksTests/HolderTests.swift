@@ -136,6 +136,16 @@ struct HolderTests {
     #expect(try await cluster.write(1, 1).spareChunks == 1)
   }
 
+  @Test func `a holder reports a disk that it cannot prepare`() async throws {
+    let holder = try SimulatedHolder(1, disks: 1, label: "")
+    let client = HolderClient(of: "n1", holder, epoch: 1, time: ManualTime())
+    holder.files.faults.add(FaultRule(.fail(.accessDenied), on: [.createDirectory]))
+    await #expect(throws: ChunkError.self) {
+      try await client.initialize(DiskMarker(diskID: "d1", nodeID: "n1", clusterID: "cluster"))
+    }
+    #expect(holder.problems.first?.contains("EACCES") == true)
+  }
+
   @Test func `no name leads out of the directories for chunks`() async throws {
     let holder = try await ClusterFixture(disks: [1]).holders[0]
     let marker = DiskMarker(diskID: "d1", nodeID: "n1", clusterID: "cluster")

@@ -61,6 +61,8 @@ def test_waiting_for_the_cluster_begins_before_a_node_has_entered_it(cluster):
     waiting = Process([VARVE, "cluster", "status", "--wait", "--data", first.data], first.folder / "wait.log")
     waiting.wait_until("its report", lambda: "waiting: " in waiting.output())
     waiting.kill()
+    first.stop()
+    assert "no node is running" in first.run("cluster", "status", *first.arguments(), code=69).stderr
 
 
 def test_first_node_without_its_data_rejoins_and_creates_no_second_cluster(cluster):

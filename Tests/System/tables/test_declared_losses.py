@@ -6,6 +6,7 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
+from ..backup.commands import create, recover
 from ..harness import PATIENCE
 from .test_declared import ACCOUNTS, Ledger, new_node
 
@@ -151,6 +152,21 @@ def test_a_repair_neither_costs_tables_that_cannot_be_rebuilt_nor_undoes_a_drop(
         assert vanished.rows()["a"]["n"] == 3
         ended.stopped("removed the drop")
         node.run("projections", "drop", "ended")
+
+
+def test_a_backup_has_the_tables_whose_topic_was_deleted(folder):
+    with new_node(folder / "node").start() as node:
+        ledger = Ledger(node, "orphan")
+        ledger.pay(1, 2, 3)
+        ledger.apply()
+        rows = ledger.rows(3)
+        ledger.administer(AdminClient.delete_topics, "orphan")
+        create(node, folder / "backups")
+    ledger.node = new_node(folder / "restored")
+    recover(ledger.node, folder / "backups")
+    with ledger.node.start():
+        ledger.stopped("was deleted")
+        assert ledger.rows() == rows
 
 
 def test_repairs_of_changes_and_declarations(folder):

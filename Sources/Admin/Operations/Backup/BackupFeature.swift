@@ -97,17 +97,15 @@ final class BackupState: Sendable {
   /// Announces a backup to the other nodes, so that the next leader notices too if the location has lost its backups.
   fileprivate let announcements: PeerMethod<ByteBuffer, Bool>
   private let busyLocations = LockedValue<Set<String?>>([])
-  private let file: FilePath
+  private let data: FilePath
   private let time: any TimeSource
 
   fileprivate init(
     in data: FilePath, location: String?, announcements: PeerMethod<ByteBuffer, Bool>, time: any TimeSource
   ) {
-    (file, self.location, self.announcements, self.time) = (
-      data / LastBackup.fileName, location, announcements, time
-    )
+    (self.data, self.location, self.announcements, self.time) = (data, location, announcements, time)
     // Without a valid file, the next backup is due at once.
-    let last = (try? LocalFileSystem().contents(of: file, bytesMaximum: 8192)).flatMap(
+    let last = (try? LocalFileSystem().contents(of: data / LastBackup.fileName, bytesMaximum: 8192)).flatMap(
       LastBackup.init(parsing:))
     schedule = LockedValue(BackupSchedule(last: location == nil || location == last?.location ? last : nil))
   }
@@ -192,9 +190,7 @@ final class BackupState: Sendable {
 
   fileprivate func remember(_ last: LastBackup, on pool: BlockingPool) async throws {
     schedule.withLock { $0.recordSuccess(last) }
-    try await pool.perform { [file] in
-      try LocalFileSystem().replace(atomically: file, with: last.encoded())
-    }
+    try await pool.perform { [data] in try last.store(in: data) }
   }
 }
 

@@ -85,7 +85,7 @@ struct NodeBackup {
   /// Returns the stripes that the copied log names.
   private func addLog(to writer: BackupWriter) async throws -> [StoredStripe] {
     try await addSnapshots(to: writer)
-    try await addServerTables(to: writer)
+    try await addTables(to: writer)
     try await checkBaselines(for: writer)
     writer.manifest.time = node.loop.time.wall.milliseconds
     var cuts = try await log.cut()
@@ -126,28 +126,8 @@ struct NodeBackup {
     }
   }
 
-  /// A backup without the tables that the log cannot compute must not let pruning remove the last backup with them.
-  private func checkSnapshots(for writer: BackupWriter) async throws {
-    let (tables, names) = (
-      try await TablesBackup(of: log, on: node.loop), writer.manifest.entries(of: .tables).map(\.key.name)
-    )
-    for name in tables.irreplaceable where !tables.canCompute(name) {
-      if names.contains(where: { $0.hasPrefix(name.snapshotsInBackup) }) {
-        continue
-      }
-      // Tables that are still there get a snapshot within minutes.
-      if try await tables.hasTables(name, in: node.running(ProjectionsFeature.self).engine.readModels) {
-        continue
-      }
-      writer.omit("the tables of \(name) are missing, and the log lacks their events; run `varve recover`")
-    }
-  }
-
-  /// A database server has no snapshots, so the backup takes its own of the tables that the log cannot compute again.
-  private func addServerTables(to writer: BackupWriter) async throws {
-    guard case .schemas = try ReadModelStorage(node.configuration) else {
-      return try await checkSnapshots(for: writer)
-    }
+  /// Takes snapshots for the backup of those tables that the log and the node's own snapshots cannot give back.
+  private func addTables(to writer: BackupWriter) async throws {
     // Backups to several locations may run at once, and each removes what a crash has left of its predecessor.
     let location = ByteBuffer(writer.repository.location)
     let scratch = ReadModelDirectory(
@@ -171,26 +151,34 @@ struct NodeBackup {
     }
   }
 
-  /// The rest of the backup does not need the database, so a failure is only an omission.
+  /// The rest of the backup does not need the tables, so a failure is only an omission. Pruning then keeps the last backup with them.
   private func exportTables(to directory: ReadModelDirectory, for writer: BackupWriter) async throws
     -> [Snapshot]
   {
     var snapshots: [Snapshot] = []
+    let isOnServer = if case .schemas = try ReadModelStorage(node.configuration) { true } else { false }
+    let copied = writer.manifest.entries(of: .tables).map(\.key.name)
     do {
       let tables = try await TablesBackup(of: log, on: node.loop)
       for name in tables.irreplaceable {
+        let hasSnapshot = copied.contains { $0.hasPrefix(name.snapshotsInBackup) }
+        // The events after a snapshot are gone with their topic.
+        guard isOnServer || !tables.canCompute(name) && (!hasSnapshot || tables.hasLostTopic(name)) else {
+          continue
+        }
         let models = try await node.running(ProjectionsFeature.self).engine.readModels
         if let snapshot = try await tables.export(
           name, from: models, to: directory, onPage: writer.repository.observer.heartbeat)
         {
           snapshots.append(snapshot)
-        } else if !tables.canCompute(name) {
-          writer.omit("the tables of \(name) are missing in PostgreSQL, and the log lacks their events")
+        } else if !tables.canCompute(name) && !hasSnapshot {
+          writer.omit(
+            "the tables of \(name) are missing, and the log lacks their events; run `varve recover`")
         }
       }
     } catch {
       try Task.checkCancellation()
-      writer.omit("the declared tables in PostgreSQL cannot be copied: \(error)")
+      writer.omit("the declared tables cannot be copied: \(error)")
     }
     return snapshots
   }

@@ -83,9 +83,7 @@ package struct ClusterBootstrap: Sendable {
   }
 
   private func enter(report: (String) throws -> Void) async throws -> Bool {
-    if others.contains(where: { $0.name < own.name }) {
-      try ClusterJoin.requireNoData(in: configuration.dataPath)
-    }
+    if settings.founder != own.name { try ClusterJoin.requireNoData(in: configuration.dataPath) }
     let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
     return try await withCleanup {
       let address = try await configuration.checkForCluster(as: own, on: group.loops[0])

@@ -23,7 +23,9 @@ package enum ReplicationOperations {
     "cluster replication", .get, "/cluster/replication", right: .describe,
     "Show the leader, the nodes in sync, and etcd's members.", example: Nothing(), isAlwaysAvailable: true
   ) { _, call in
-    ReplicationAPI.OptionalStatus(
+    // A node that awaits its bootstrap is no single node, whatever its data directory says.
+    if call.node.configuration.cluster.bootstrap.founder != nil { _ = try call.node.requireRunning() }
+    return ReplicationAPI.OptionalStatus(
       replication: call.node.configuration.isInCluster
         ? try await call.clusterControl().status(of: call.node) : nil)
   }

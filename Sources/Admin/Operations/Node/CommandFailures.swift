@@ -130,6 +130,8 @@ extension CommandFailure {
     case .unknownPartition: "`varve log topic describe` lists the partitions"
     case .unknownConsumer:
       "`varve log consumers list` lists the consumers; to remove a Kafka consumer group, add --group"
+    case .file(let error) where error.number == .accessDenied:
+      "run the command as the user of the node, and give that user the directory with `chown`"
     case .file(.locked):
       "this command needs the data directory for itself: stop the node, or wait until the other command has ended"
     default: nil

@@ -98,8 +98,8 @@ package struct NodeRestore {
     if let location = try configuration.backup.location.map(BackupConfiguration.absolute),
       location == source.repository.location
     {
-      let last = LastBackup(id: source.last.id, time: source.last.time, verified: 0, location: location)
-      try LocalFileSystem().replace(atomically: data / LastBackup.fileName, with: last.encoded())
+      try LastBackup(id: source.last.id, time: source.last.time, verified: 0, location: location).store(
+        in: data)
     }
     try target.finish(alsoUnmarking: Array(disks.values))
   }

@@ -27,7 +27,17 @@ public final class ChunkHolder: Sendable {
     let isStalled: LockedValue<Bool>
     /// The marker that the last check has found; nil if the check failed.
     let verified = LockedValue<DiskMarker?>(nil)
+    /// The reason why the disk cannot be used, until a check succeeds.
     let failure = LockedValue<ChunkError?>(nil)
+
+    func notingFailure<Output>(_ body: () async throws(ChunkError) -> Output) async throws(ChunkError)
+      -> Output
+    {
+      do { return try await body() } catch {
+        if !error.isStall { failure.withLock { $0 = error } }
+        throw error
+      }
+    }
   }
 
   private struct Assigned: Sendable {
@@ -113,7 +123,10 @@ public final class ChunkHolder: Sendable {
     }
     let marker = DiskMarker(diskID: request.disk, nodeID: request.nodeID, clusterID: request.clusterID)
     switch request.operation {
-    case .readMarker: reply.content = try await entry.disk.readMarker()?.encoded() ?? ByteBuffer()
+    case .readMarker:
+      reply.content =
+        try await entry.notingFailure { () throws(ChunkError) in try await entry.disk.readMarker() }?
+        .encoded() ?? ByteBuffer()
     case .checkMarker: reply.response.isMarkerLost = try await entry.disk.hasLostMarker()
     case .initialize:
       let candidate = Candidate(
@@ -122,7 +135,8 @@ public final class ChunkHolder: Sendable {
         isRestricted: request.isRestricted)
       do { try await checkPlace(candidate) } catch { throw .holder("\(error)") }
       try await entry.fence.admit(request.token) { () throws(ChunkError) in
-        try await entry.disk.initialize(with: marker)
+        try await entry.notingFailure { () throws(ChunkError) in try await entry.disk.initialize(with: marker)
+        }
       }
     case .check, .probe:
       reply.response.space = try await check(entry, for: marker, writes: request.operation == .probe)
@@ -228,7 +242,9 @@ public final class ChunkHolder: Sendable {
     -> ChunkResponse.Space
   {
     do {
-      let found = try await entry.disk.check(for: marker, writes: writes)
+      let found = try await entry.notingFailure { () throws(ChunkError) in
+        try await entry.disk.check(for: marker, writes: writes)
+      }
       entry.verified.withLock { $0 = marker }
       entry.failure.withLock { $0 = nil }
       var space = ChunkResponse.Space()
@@ -240,7 +256,6 @@ public final class ChunkHolder: Sendable {
       // No write waits for a sync, so the disk can be released for unmounting at once.
       entry.verified.withLock { $0 = nil }
       entry.disk.close()
-      if !error.isStall { entry.failure.withLock { $0 = error } }
       throw error
     }
   }

@@ -43,7 +43,7 @@ public final class VolumeServer: Sendable {
     var volumes = volumes
     volumes.isPreallocating = master.rules.preallocates
     let damage = await DamageStore(
-      at: volumes.locations[0].path / "varve.damage",
+      at: volumes.locations[0].path / DamageList.volumeServerFileName,
       in: AsyncFileSystem(parts.files, pool: parts.pool, whenFull: .wait), logger: logger)
     let onChange = volumes.onChange
     volumes.onChange = { change in
@@ -176,7 +176,16 @@ extension VolumeServer {
     }
     let failed = Set(store.failures.map(\.paths.id))
     let withoutData = try await indexedVolumes().subtracting(failed).filter { !isMounted($0) }
-    unmounted.withLock { $0 = failed.union(withoutData) }
+    let withoutIndex: [VolumeID]
+    do { withoutIndex = try await shards.volumesWithoutIndex().map(\.id).filter { !isMounted($0) } } catch {
+      throw NeedleError(error)
+    }
+    unmounted.withLock { $0 = failed.union(withoutData).union(withoutIndex) }
+    for id in withoutIndex {
+      logger.error(
+        "volume has shards but no index: check -dir.idx, or copy its .ecx from another server",
+        ["volume": .describing(id)])
+    }
     for id in withoutData.sorted() {
       logger.error(
         "volume has an index but no data: restore its .dat, or copy a replica", ["volume": .describing(id)])

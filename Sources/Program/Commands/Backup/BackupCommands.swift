@@ -102,7 +102,7 @@ struct BackupCreateCommand: DataCommand {
 
   private func warnOfDamagedVolumes(_ observer: BackupObserver) throws {
     let files = LocalFileSystem()
-    for path in volumes.map({ FilePath($0) / "varve.damage" }) where try files.exists(path) {
+    for path in volumes.map({ FilePath($0) / DamageList.volumeServerFileName }) where try files.exists(path) {
       let list = DamageList.parse(try files.contents(of: path, bytesMaximum: 16 << 20)).list
       for case .volume(let id) in list.all(.volume).keys {
         observer.warn(

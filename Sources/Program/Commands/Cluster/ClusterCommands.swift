@@ -110,11 +110,11 @@ struct ClusterStatusCommand: DataCommand {
   /// Returns nil when there is nothing to wait for.
   private func obstacle(_ console: Console) async throws -> String? {
     do {
-      // Unlike the status, the overview needs a running node, also before the node has entered its cluster.
-      _ = try await options.node.call(NodeOperations.overview, Nothing(), console)
-      guard
-        let status = try await options.node.call(ReplicationOperations.status, Nothing(), console).replication
-      else { return nil }
+      let response = try await options.node.with(console) {
+        try await $0.callIfRunning(ReplicationOperations.status, Nothing())
+      }
+      guard let response else { return "the node is stopped, or has not entered its cluster yet" }
+      guard let status = response.replication else { return nil }
       return status.obstacle ?? status.leaderOutage ?? (waitsForAll ? status.unsettled : nil)
     } catch let failure as CommandFailure where [.unavailable, .temporary].contains(failure.code) {
       return failure.messages.first ?? "the node does not respond"

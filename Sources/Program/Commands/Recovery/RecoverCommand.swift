@@ -70,9 +70,12 @@ struct RecoverCommand: DataCommand {
       try await configuration.backup.withRepository(at: options.location, observer) { repository in
         let source = try await open(repository)
         if volumes.isEmpty { return try await recover(configuration, from: source, console) }
-        try show([("plan", "restore the volumes of the backup \(source.last.id)")], console)
+        let backup = VolumeBackup(try volumes.map { try FilePath(absolute: $0) })
+        let steps =
+          ["restore the volumes of the backup \(source.last.id)"] + (try backup.plan(restoring: source))
+        try show(steps.map { ("plan", $0) }, console)
         guard try ask(console) else { return }
-        try await VolumeBackup(volumes.map { try FilePath(absolute: $0) }).restore(source)
+        try await backup.restore(source)
         try console.print("restored \(source.last.id)")
         try source.requireNoLosses()
       }
@@ -123,7 +126,7 @@ struct RecoverCommand: DataCommand {
     _ configuration: NodeConfiguration, from source: RestoreSource, _ remains: Remains, keepsDisks: Bool,
     _ console: Console
   ) async throws {
-    if source.last.source == .cluster, let founder = configuration.cluster.bootstrap.nodes.keys.min(),
+    if source.last.source == .cluster, let founder = configuration.cluster.bootstrap.founder,
       founder != configuration.cluster.nodeName
     {
       throw CommandFailure(

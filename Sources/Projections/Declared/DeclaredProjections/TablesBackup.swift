@@ -8,7 +8,7 @@ package import Projections
 import Publishing
 package import Runtime
 
-/// Carries the tables of declared projections between a database server and a backup, in which they are snapshots in SQLite.
+/// Carries the tables of declared projections between their store and a backup, in which they are snapshots in SQLite.
 package struct TablesBackup: Sendable {
   private let log: EventLog
   private let history: DeclarationHistory
@@ -32,6 +32,10 @@ package struct TablesBackup: Sendable {
     !revisionsInUse(of: name).allSatisfy(lacksEvents)
   }
 
+  package func hasLostTopic(_ name: ProjectionName) -> Bool {
+    revisionsInUse(of: name).contains(where: lacksTopic)
+  }
+
   /// False if the tables in use are missing or damaged.
   package func hasTables(_ name: ProjectionName, in models: any ReadModels) async throws -> Bool {
     guard let generation = try await models.current(of: name) else { return false }
@@ -51,8 +55,10 @@ package struct TablesBackup: Sendable {
 
   private func lacksEvents(of revision: Revision) -> Bool {
     log.hasDeleted(from: revision.start, of: revision) || log.hasCompactedAway(eventsOf: revision)
-      || (try? revision.partitions(in: log)) == nil
+      || lacksTopic(of: revision)
   }
+
+  private func lacksTopic(of revision: Revision) -> Bool { (try? revision.partitions(in: log)) == nil }
 
   /// Adds a snapshot of the tables in use to a directory; nil if the projection has no tables.
   package func export(

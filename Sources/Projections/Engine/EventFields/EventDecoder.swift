@@ -273,15 +273,8 @@ public struct EventDecoder: ~Copyable {
     switch field.root {
     case .value: raw = value[try value.follow(field.steps, of: plan.steps, from: node)]
     case .key:
-      raw =
-        field.steps.isEmpty
-        ? current.key : key[try key.follow(field.steps, of: plan.steps, from: JSONIndex.root)]
-      // Versions, histories and erasures go by the bytes of a key, so `7.0` must not mean the same as `7`.
-      if field.steps.isEmpty, !raw.isAbsent, case .integer = field.type,
-        case .integer(let number) = try convert(raw, to: field), !raw.text.elementsEqual(String(number).utf8)
-      {
-        throw FieldError(.type, "_key is not written as a plain integer, such as 7")
-      }
+      if field.steps.isEmpty { return try convertKey(to: field) }
+      raw = key[try key.follow(field.steps, of: plan.steps, from: JSONIndex.root)]
     case .header:
       guard case .member(let name) = plan.steps[field.steps.lowerBound] else {
         preconditionFailure("a header has a name")
@@ -302,6 +295,17 @@ public struct EventDecoder: ~Copyable {
     case .index: return try convert(Int64(position), to: field)
     }
     return try convert(raw, to: field)
+  }
+
+  /// Versions, histories and erasures go by the bytes of a key, so `7.0` must not mean the same as `7`.
+  private mutating func convertKey(to field: DecodingPlan.Field) throws(FieldError) -> FieldValue {
+    let converted = try convert(current.key, to: field)
+    if !current.key.isAbsent, case .integer = field.type, case .integer(let number) = converted,
+      !current.key.text.elementsEqual(String(number).utf8)
+    {
+      throw FieldError(.type, "_key is not written as a plain integer, such as 7")
+    }
+    return converted
   }
 
   private mutating func convert(_ number: Int64, to field: DecodingPlan.Field) throws(FieldError)

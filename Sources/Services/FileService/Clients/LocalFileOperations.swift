@@ -118,7 +118,7 @@ public final class LocalFileOperations: FileOperations {
       if let file = service.openFile(inode),
         rest.modified != nil || !file.withBuffer({ $0.holdsOnlyTruncation })
       {
-        if file.withBuffer({ $0.awaitsContent }) { try await service.checkEmptying(file) }
+        try await service.checkEarlyTruncation(of: file)
         try await service.commit(file)
       }
       let changed = try await service.change(.setAttributes(rest, inode, caller), by: id)

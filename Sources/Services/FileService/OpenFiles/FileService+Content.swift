@@ -79,7 +79,7 @@ extension FileService {
   /// change stays in the buffer, since its event may have been recorded.
   func resize(_ file: OpenFile, to size: UInt64) async throws(FileOperationError) {
     if size > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
-    if size == 0 || file.withBuffer({ $0.awaitsContent }) { try await checkEmptying(file) }
+    if size == 0 { try await checkEmptying(file) } else { try await checkEarlyTruncation(of: file) }
     let admitted = try await admitChange(of: file)
     defer { openFiles.changing.release(admitted) }
     await file.mutex.lock()
@@ -125,7 +125,7 @@ extension FileService {
     if mode & ~0x13 != 0 || (removes && !keepsSize) { throw FileOperationError(.notSupported) }
     if range.isEmpty { throw FileOperationError(.invalid) }
     if range.upperBound > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
-    if file.withBuffer({ $0.awaitsContent }) { try await checkEmptying(file) }
+    try await checkEarlyTruncation(of: file)
     if !removes { try await checkSpace(for: range, of: file) }
     let admitted = try await admitChange(of: file)
     defer { openFiles.changing.release(admitted) }
@@ -401,6 +401,14 @@ extension FileService {
     }
   }
 
+  /// Checks a call that commits a buffered truncation as a side effect, before the new content has been written. The call is refused
+  /// unless the disks could store new content, so that the file keeps its old content.
+  func checkEarlyTruncation(of file: OpenFile) async throws(FileOperationError) {
+    guard file.withBuffer({ $0.awaitsContent }) else { return }
+    try await checkEmptying(file)
+    try await requireSpaceForReplacement(of: file)
+  }
+
   /// Refuses to give up the old content of a file if the disks would be too full for any new content afterwards.
   private func requireSpaceForReplacement(of file: OpenFile) async throws(FileOperationError) {
     guard lacksOnlySpace(for: file.coding),
@@ -486,10 +494,7 @@ extension FileService {
       if file.inode != inode {
         guard file.withBuffer({ $0.replacesContent }), try await has(file, nameBelow: inode) else { continue }
       }
-      if file.withBuffer({ $0.awaitsContent }) {
-        try await checkEmptying(file)
-        try await requireSpaceForReplacement(of: file)
-      }
+      try await checkEarlyTruncation(of: file)
       try await commit(file)
     }
   }

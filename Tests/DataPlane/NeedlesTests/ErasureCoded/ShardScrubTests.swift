@@ -155,6 +155,12 @@ import Testing
     #expect(found.faults.texts.first?.contains("ends before needle 3, and lacks 2 in all") == true)
   }
 
+  @Test func acceptsVolumeWithoutNeedles() async throws {
+    let fixture = try ErasureFixture()
+    try await fixture.createShards([])
+    #expect(try await scrub(try await open(fixture), .needles).isSound)
+  }
+
   @Test func reportsEmptyIndex() async throws {
     let (fixture, store) = try await open()
     store.close()

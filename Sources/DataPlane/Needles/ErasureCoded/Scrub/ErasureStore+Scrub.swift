@@ -43,7 +43,9 @@ extension ErasureStore {
         let check = try IndexCheck(file, bytes: bytes, version: volume.version, width: width)
         scrub.needleCount = check.rowCount
         scrub.faults.add(check.faults) { .index($0) }
-        if bytes == 0 { scrub.add(.emptyIndex(volume.id)) }
+        // A volume without needles has an empty index.
+        let hadNeedles = volume.info.dataFileBytes != Superblock.bytes
+        if bytes == 0 && hadNeedles { scrub.add(.emptyIndex(volume.id)) }
       } catch {
         scrub.add(.volume(.file(error)))
       }

@@ -164,14 +164,7 @@ public final class ErasureWorker: Sendable {
     }
     guard context.time.monotonic >= next.due else { return }
     for topic in next.step.topics(in: log) where topic.hasChanges {
-      let (partition, end) = (topic.partitions[0], next.step.end(of: 0, in: topic))
-      try await requireConsumers(of: partition, at: end)
-      for (group, offset) in try await groupOffsets(partition.id)
-      where try await partition.hasTombstone(from: offset, before: end) {
-        throw DeclaredProjectionError(
-          "the consumer group \(group) has not read the deletions in \(topic.name), and would keep the rows",
-          hint: "let the group catch up, or stop it and run `varve log consumers remove --group`")
-      }
+      try await requireConsumers(of: topic.partitions[0], at: next.step.end(of: 0, in: topic))
     }
     // Former revisions may form a cycle, in which no path without repetition is longer than this.
     let readers =
@@ -197,14 +190,17 @@ public final class ErasureWorker: Sendable {
   }
 
   private func requireConsumers(of partition: Partition, at end: Int64) async throws {
-    for consumer in context.log.consumers
-    where consumer.partition == partition.id
-      && !consumer.name.text.hasPrefix(DeclarationHistory.consumerPrefix)
+    let consumers = context.log.consumers.filter {
+      $0.partition == partition.id && !$0.name.text.hasPrefix(DeclarationHistory.consumerPrefix)
+    }
+    let readers =
+      consumers.map { ("consumer \($0.name)", $0.position.value, "") }
+      + (try await groupOffsets(partition.id)).map { ("consumer group \($0)", $1, " --group") }
+    for (reader, offset, option) in readers where try await partition.hasTombstone(from: offset, before: end)
     {
-      guard try await partition.hasTombstone(from: consumer.position.value, before: end) else { continue }
       throw DeclaredProjectionError(
-        "the consumer \(consumer.name) has not read the deletions in \(partition.id.topic), and would keep the rows",
-        hint: "let the consumer catch up, or remove the consumer with `varve log consumers remove`")
+        "the \(reader) has not read the deletions in \(partition.id.topic), and would keep the rows",
+        hint: "let the reader catch up, or stop the reader and run `varve log consumers remove\(option)`")
     }
   }
 }
