@@ -79,7 +79,7 @@ package struct TablesBackup: Sendable {
     }
   }
 
-  /// Gives a database server the tables of a restored snapshot. With SQLite, the start of the node restores them.
+  /// Makes tables of a restored snapshot. With SQLite, the start of the node does so, unless the tables have no topic to continue with.
   ///
   /// - Returns: the reason why the projection cannot go on; nil if it can.
   package func restore(
@@ -92,7 +92,7 @@ package struct TablesBackup: Sendable {
     guard let found, !hasGap || (models.snapshotStore == nil && !canCompute(name)) else {
       return canCompute(name) ? nil : "the log lacks their events, and no snapshot fits the log"
     }
-    if models.snapshotStore != nil { return nil }
+    if models.snapshotStore != nil && !hasLostTopic(name) { return nil }
     let generation = try await models.newGeneration(of: name, version: found.state.revision.number)
     let store = try await models.open(generation, on: loop)
     try await withCleanup {
@@ -107,7 +107,7 @@ package struct TablesBackup: Sendable {
     }
     try await models.makeCurrent(generation)
     // A node with a database server would never prune them.
-    try directory.removeCopies(of: name)
+    if models.snapshotStore == nil { try directory.removeCopies(of: name) }
     if !hasGap, log.hasCompactedAway(eventsOf: found.state.revision), try await isSparse(after: found.state) {
       return
         "they lack the effects of events that were written after the backup, and that compaction has removed"
