@@ -76,6 +76,7 @@ def test_release_is_complete(dist, package):
 
     components = {each["name"]: each for each in json.loads(next(dist.glob("*.cdx.json")).read_text())["components"]}
     assert all(components[name]["version"] for name in ("swift-runtime", "librdkafka", "libssl3", "libsqlite3-0"))
+    assert [name for name, component in components.items() if "licenses" not in component] == []
     assert components["librdkafka"]["licenses"] == [{"expression": "BSD-2-Clause"}]
 
     tarball = next(dist.glob("varve-*-linux-*.tar.gz"))
