@@ -130,6 +130,30 @@ def test_remote_mount_repeats_a_truncation_after_a_crash(folder):
     node.verify_and_stop()
 
 
+def test_wider_permissions_wait_for_the_truncation_that_a_mount_repeats(folder):
+    node = create_node(folder).start()
+    os.chmod(write(folder / "own/file", OLD), 0o600)
+    client = mount_remotely(node)
+    shell = start_saving(node, folder / "remote/file")
+    os.kill(client.pid, signal.SIGSTOP)
+    try:
+        node.kill()
+        node.start()
+        chmod = Process(["chmod", "644", folder / "own/file"], folder / "chmod.log")
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            chmod.wait(0.5)
+    finally:
+        os.kill(client.pid, signal.SIGCONT)
+    chmod.finish()
+    assert read(folder / "own/file") == b""
+    shell.stdin.write(NEW)
+    shell.stdin.close()
+    shell.finish()
+    assert read(folder / "own/file") == NEW
+    client.stop()
+    node.verify_and_stop()
+
+
 # Opens a file with flags, writes to it, and prints the errors of fsync and close after its input has ended.
 HOLDER = """
 import os, sys

@@ -124,6 +124,7 @@ extension LocalFileOperations: LeaseGranting {
 
   public func identify(as holder: UUID) {
     leaseHolder.withLock { $0 = LeaseTable.Holder(holder, isRemote: true) }
+    remoteName.withLock { $0 = holder }
   }
 
   public func hasLease(of directory: InodeNumber) -> Bool { service.lease(of: directory)?.holder == holder }

@@ -8,7 +8,8 @@ import Runtime
 /// The clients on other machines that may hold locks, with the rules of the grace period and without I/O.
 ///
 /// As in NFS 4.1, locks are in memory, and the log has only the clients that use any. After a restart no new lock is granted
-/// until these clients have reclaimed theirs, or their time is over.
+/// until these clients have reclaimed theirs, or their time is over. A client that has truncated a file is recorded too, and
+/// changes that widen access wait like new locks.
 struct LockHolders {
   enum Admission { case grant, wait, refuse }
 
@@ -78,7 +79,7 @@ final class GracePeriod: Sendable {
     }
   }
 
-  /// Records a client before it gets its first lock.
+  /// Records a client before its first lock or truncation.
   func add(_ client: UUID, in service: FileService) async throws(FileOperationError) {
     if holders.withLock({ $0.recorded.contains(client) }) { return }
     await recording.lock()

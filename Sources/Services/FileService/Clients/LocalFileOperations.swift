@@ -34,6 +34,8 @@ public final class LocalFileOperations: FileOperations {
   public let id: UUID
   let service: FileService
   let leaseHolder: LockedValue<LeaseTable.Holder>
+  /// The name under which a mount on another machine returns after a restart of the node.
+  let remoteName = LockedValue<UUID?>(nil)
   private let state = LockedValue(State())
 
   init(_ id: UUID, of service: FileService) {
@@ -167,7 +169,7 @@ public final class LocalFileOperations: FileOperations {
     do {
       try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
       if size == 0 && isOpen {
-        try await service.beginReplacing(file)
+        try await beginReplacing(file)
       } else {
         try await service.resize(file, to: size)
       }
@@ -176,6 +178,14 @@ public final class LocalFileOperations: FileOperations {
       throw error
     }
     try await service.close(file, commits: false)
+  }
+
+  /// After a restart, only the mount knows of a truncation that was not committed. So the node has to wait for that mount.
+  private func beginReplacing(_ file: OpenFile) async throws(FileOperationError) {
+    if file.attributes.size > 0, let name = remoteName.withLock({ $0 }) {
+      try await service.gracePeriod.add(name, in: service)
+    }
+    try await service.beginReplacing(file)
   }
 
   public func target(ofLink inode: InodeNumber) async throws(FileOperationError) -> ByteBuffer {
@@ -335,7 +345,7 @@ public final class LocalFileOperations: FileOperations {
         if mode.contains(.write) { try await service.checkReplacing(file) }
         try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
         if mode.contains(.write) {
-          try await service.beginReplacing(file)
+          try await beginReplacing(file)
         } else {
           try await service.resize(file, to: 0)
         }

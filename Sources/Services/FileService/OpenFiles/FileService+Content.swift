@@ -490,6 +490,8 @@ extension FileService {
   /// Commits the removal of content before a change that may open a file or directory to other users, or give a file their rights.
   /// Otherwise a crash could bring the removed content back under the new permissions.
   func settleBeforeWideningAccess(to inode: InodeNumber) async throws(FileOperationError) {
+    // After a restart, mounts repeat their truncations first.
+    try await gracePeriod.admit(reclaimer: nil)
     for file in openFiles.all {
       if file.inode != inode {
         guard file.withBuffer({ $0.replacesContent }), try await has(file, nameBelow: inode) else { continue }
