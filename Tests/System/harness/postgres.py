@@ -74,11 +74,11 @@ class Postgres:
             "projections.postgres.schema": f"t{os.urandom(5).hex()}",
         }
 
-    def start(self):
+    def start(self, seconds=PATIENCE):
         settings = [f"--{name}={value}" for name, value in self.settings.items()]
         command = [*self.account, self.programs / "postgres", "-D", self.data, *settings]
         self.process = Process(command, self.folder / "postgres.log", cwd="/")
-        self.process.wait_until("PostgreSQL to start", lambda: self.run("pg_isready", code=None).returncode == 0)
+        self.process.wait_until("PostgreSQL to start", lambda: self.run("pg_isready", code=None).returncode == 0, seconds)
         return self
 
     def stop(self):
