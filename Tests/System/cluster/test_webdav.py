@@ -215,7 +215,9 @@ def test_damaged_chunks_are_left_to_the_leader(cluster, leader, follower):
     before = set(cluster.chunks(follower.node))
     leader(201, "PUT", "/damaged", CONTENT)
     for chunk in set(cluster.chunks(follower.node)) - before:
-        tear_chunk(chunk, 300)
+        # The chunks of earlier tests may come and go meanwhile.
+        with contextlib.suppress(FileNotFoundError):
+            tear_chunk(chunk, 300)
     assert follower(200, "GET", "/damaged").body == CONTENT
 
 

@@ -150,15 +150,16 @@ def test_kills_during_steps_lose_nothing(folder, store, seed, duration):
         notes.write(0, SECRET.encode())
         notes.write(0, None)
 
-        def baseline_bytes():
-            return sum(path.stat().st_size for path in node.data.glob("log/varve.baseline.sync-0/*.log"))
+        def baseline_files():
+            # A new baseline may have the size of the old one.
+            return {path.name: path.stat().st_size for path in node.data.glob("log/varve.baseline.sync-0/*.log")}
 
         while kills < 2 or time.monotonic() < end:
             kills += 1
-            before = wait("the size", lambda: [baseline_bytes()], ignoring=OSError)[0]
+            before = wait("the files", lambda: [baseline_files()], ignoring=OSError)[0]
             for _ in range(4):
                 notes.write(chance.randrange(1, 20), chance.randbytes(chance.choice([10, 700_000])))
-            node.wait_until("a step", lambda before=before: baseline_bytes() != before, ignoring=OSError)
+            node.wait_until("a step", lambda before=before: baseline_files() != before, ignoring=OSError)
             time.sleep(chance.expovariate(3))
             node.kill()
             if store == "sqlite" and chance.random() < 0.3:

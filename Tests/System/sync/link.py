@@ -132,11 +132,15 @@ class Link:
         await self.on_open()
 
     async def read(self, connection):
-        try:
-            while True:
-                self.receive(await connection.socket.recv())
-        except ConnectionClosed as end:
-            code = end.rcvd.code if end.rcvd else 1006
+        while True:
+            try:
+                message = await connection.socket.recv()
+            except (ConnectionClosed, IndexError):
+                # websockets 13 raises IndexError if a frame and the end of the connection arrive together.
+                break
+            self.receive(message)
+        close = connection.socket.protocol.close_rcvd
+        code = close.code if close else 1006
         self.connections.remove(connection)
         self.close_codes.append(code)
         self.forget_connection()

@@ -22,7 +22,9 @@ def pytest_generate_tests(metafunc):
 
 
 def install_suite(folder):
-    run([PYTHON / "bin/python", "-m", "pip", "install", f"autobahntestsuite=={RELEASE}"], seconds=INSTALLATION_PATIENCE)
+    command = [PYTHON / "bin/python", "-m", "pip", "install", f"autobahntestsuite=={RELEASE}"]
+    # One dependency links to Python's library.
+    run(command, env={"LIBRARY_PATH": PYTHON / "lib"}, seconds=INSTALLATION_PATIENCE)
 
 
 @pytest.fixture(scope="session")
