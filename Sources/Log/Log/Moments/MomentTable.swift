@@ -35,15 +35,39 @@ public struct MomentTable: Sendable {
     var offsets = 1 << 19
   }
 
+  private typealias Change = (key: LogMoment.Key, value: Int64)
+  private typealias OpenTransactions = [LogMoment.Key: [Int64: Int64]]
+
   private struct Cut {
     let number: UInt32
     let time: Int64
     /// The ends that differ from the previous cut.
-    var changes: [(key: LogMoment.Key, value: Int64)]
-    var openTransactions: [LogMoment.Key: [Int64: Int64]]
+    var changes: ArraySlice<Change>
+    var openTransactions: OpenTransactions
   }
 
-  private var cuts: [Cut] = []
+  /// The changes of all cuts are in one array. A small array for each second would scatter over the heap, and keep its pages in use.
+  private struct Cuts: RandomAccessCollection {
+    private var heads: [(number: UInt32, time: Int64, changes: Range<Int>, open: OpenTransactions)] = []
+    private var changes: [Change] = []
+
+    var startIndex: Int { 0 }
+    var endIndex: Int { heads.count }
+
+    subscript(index: Int) -> Cut {
+      let head = heads[index]
+      return Cut(
+        number: head.number, time: head.time, changes: changes[head.changes], openTransactions: head.open)
+    }
+
+    mutating func append(_ cut: Cut) {
+      let start = changes.count
+      changes += cut.changes
+      heads.append((cut.number, cut.time, start..<changes.count, cut.openTransactions))
+    }
+  }
+
+  private var cuts = Cuts()
   private(set) var offsetCount = 0
   /// The ends of the last cut.
   private(set) var ends: [LogMoment.Key: Int64] = [:]
@@ -127,7 +151,7 @@ public struct MomentTable: Sendable {
     // future time.
     if changes.isEmpty, let last = cuts.last, last.time <= moment.time { return nil }
     let cut = Cut(
-      number: (cuts.last?.number ?? 0) &+ 1, time: moment.time, changes: changes,
+      number: (cuts.last?.number ?? 0) &+ 1, time: moment.time, changes: changes[...],
       openTransactions: moment.openTransactions)
     if count < limits.cuts && offsetCount + changes.count <= limits.offsets {
       return Self.event([cut], after: count)
@@ -155,7 +179,7 @@ public struct MomentTable: Sendable {
       for (key, end) in cut.changes { merged[key] = end }
       guard isKept[index] else { continue }
       // A topic that has come and gone between two cuts leaves nothing behind.
-      cut.changes = Array(merged).filter { table.ends[$0.key, default: 0] != $0.value }
+      cut.changes = Array(merged).filter { table.ends[$0.key, default: 0] != $0.value }[...]
       table.add(cut)
       merged = [:]
     }
@@ -167,7 +191,7 @@ public struct MomentTable: Sendable {
   /// The event that replaces all recorded cuts by this table.
   var replacement: Varve_Log_V1_CutsRecorded { Self.event(cuts, after: 0) }
 
-  private static func event(_ cuts: [Cut], after count: Int) -> Varve_Log_V1_CutsRecorded {
+  private static func event(_ cuts: some Sequence<Cut>, after count: Int) -> Varve_Log_V1_CutsRecorded {
     var (event, topics) = (Varve_Log_V1_CutsRecorded(), [UUID: UInt32]())
     func encode(_ offset: Int64, in key: LogMoment.Key, of producer: Int64 = 0) -> Varve_Log_V1_CutOffset {
       var entry = Varve_Log_V1_CutOffset()
