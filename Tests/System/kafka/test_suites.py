@@ -66,6 +66,15 @@ def build_librdkafka(folder):
     replace(
         folder / "tests/0086-purge.c", {'"delay", 500,': '"delay", 3000,', "15 * 1000": "120 * 1000", "NULL, 20)": "NULL, 120)"}
     )
+    # On a busy machine, the first statistics after a message may have been taken just before the message.
+    replace(
+        folder / "tests/0061-consumer_lag.cpp",
+        {
+            "class StatsCb ": "static bool is_first;\nclass StatsCb ",
+            "      cnt++;": "      cnt++;\n      is_first = true;",
+            "    if (consumer_lag == -1) {": "    if (is_first) is_first = false;\n    else if (consumer_lag == -1) {",
+        },
+    )
     # The tests mostly wait, so optimizing them would only make the build longer.
     step("./configure", "--disable-sasl", "--disable-optimization")
     step("make", f"-j{os.cpu_count()}", "libs")
