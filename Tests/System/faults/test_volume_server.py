@@ -506,7 +506,9 @@ def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folde
             server.call(method, message((1, 1)))
     for text in ("volume 1 is damaged", "volume has an index but no data", "volume has shards but no index"):
         wait(f"the log to say that {text}", lambda text=text: text in (folder / "volume.log").read_text())
-    wait("the health to name it", lambda: b"damaged volumes: 1, 2, 3 (3 in all)" in get(metrics_port, "/readyz"), ignoring=OSError)
+    wait(
+        "the health to name it", lambda: b"damaged volumes: 1, 2, 3 (3 in all)" in get(metrics_port, "/readyz"), ignoring=OSError
+    )
     server.call("VolumeMarkWritable", message((1, 1)))
     assert server.ask("GET", THEIRS) == (200, THEIRS.encode())
 

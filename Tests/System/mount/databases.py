@@ -121,7 +121,7 @@ def postgres(turn):
             time.sleep(turn.rng.uniform(0.5, 4))  # lint:allow-sleep: the moment of the kill is random
             server.kill()
             load.result()
-            # The recovery opens a thousand files twice to sync them, which takes minutes on a busy cluster that keeps failing over.
+            # The recovery opens a thousand files twice to sync them, which takes minutes while a busy cluster fails over.
             server.start(5 * PATIENCE)
             # pgbench writes a line when a commit has returned, into a buffer that it writes out when it ends.
             committed += sum(log.read_bytes().count(b"\n") for log in turn.outside.glob(f"round-{kills}.*"))
