@@ -80,7 +80,7 @@ package struct VolumeBackup: Sendable {
     .compactMap { $0.first { !$0.hasSuffix(VolumeFile.shardJournal.rawValue) } }.sorted()
   }
 
-  /// Says what a restore puts into each directory, so that an operator can check the order of the directories.
+  /// Returns one line for each directory with the files that a restore puts there, so that an operator can check their order.
   package func plan(restoring source: RestoreSource) throws -> [String] {
     let paths = try places(of: source).map(\.1)
     return directories.map { directory in
