@@ -91,8 +91,8 @@ import Testing
         #expect(
           received.map { String(decoding: $0, as: UTF8.self).hasSuffix("bye") } == true, "caller \(index)")
       }
-      // The listener is closed.
-      #expect(await self.client(group, server.address).value == nil)
+      // The listener is closed. A process that another test is starting has a copy of the listener for a moment.
+      try await waitUntil { await self.client(group, server.address).value == nil }
     }
   }
 
