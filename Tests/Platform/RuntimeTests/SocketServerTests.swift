@@ -91,7 +91,7 @@ import Testing
         #expect(
           received.map { String(decoding: $0, as: UTF8.self).hasSuffix("bye") } == true, "caller \(index)")
       }
-      // The listener is closed. A process that another test is starting has a copy of the listener for a moment.
+      // The listener is closed. A process that another test is starting may have a copy of the listener for a moment.
       try await waitUntil { await self.client(group, server.address).value == nil }
     }
   }

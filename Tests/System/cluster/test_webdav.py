@@ -214,10 +214,13 @@ def test_a_small_upload_gives_the_same_file_as_a_streamed_one(leader, follower, 
 def test_damaged_chunks_are_left_to_the_leader(cluster, leader, follower):
     before = set(cluster.chunks(follower.node))
     leader(201, "PUT", "/damaged", CONTENT)
+    torn = 0
     for chunk in set(cluster.chunks(follower.node)) - before:
         # The chunks of earlier tests may come and go meanwhile.
         with contextlib.suppress(FileNotFoundError):
             tear_chunk(chunk, 300)
+            torn += 1
+    assert torn > 0
     assert follower(200, "GET", "/damaged").body == CONTENT
 
 
