@@ -120,12 +120,11 @@ extension FileService {
 // MARK: Granting
 
 extension LocalFileOperations: LeaseGranting {
-  private var holder: LeaseTable.Holder { leaseHolder.withLock { $0 } }
-
-  public func identify(as holder: UUID) {
-    leaseHolder.withLock { $0 = LeaseTable.Holder(holder, isRemote: true) }
-    remoteName.withLock { $0 = holder }
+  private var holder: LeaseTable.Holder {
+    remoteName.withLock { LeaseTable.Holder($0 ?? id, isRemote: $0 != nil) }
   }
+
+  public func identify(as holder: UUID) { remoteName.withLock { $0 = holder } }
 
   public func hasLease(of directory: InodeNumber) -> Bool { service.lease(of: directory)?.holder == holder }
 

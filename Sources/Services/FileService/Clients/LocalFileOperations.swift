@@ -33,7 +33,6 @@ public final class LocalFileOperations: FileOperations {
 
   public let id: UUID
   let service: FileService
-  let leaseHolder: LockedValue<LeaseTable.Holder>
   /// The name under which a mount on another machine returns after a restart of the node.
   let remoteName = LockedValue<UUID?>(nil)
   private let state = LockedValue(State())
@@ -41,7 +40,6 @@ public final class LocalFileOperations: FileOperations {
   init(_ id: UUID, of service: FileService) {
     self.id = id
     self.service = service
-    leaseHolder = LockedValue(LeaseTable.Holder(id, isRemote: false))
   }
 
   /// Closes all files and removes all locks.
