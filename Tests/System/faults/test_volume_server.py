@@ -498,7 +498,8 @@ def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folde
     index = folder / "1.idx"
     index.write_bytes(index.read_bytes()[:16])
     (folder / "2.idx").write_bytes(index.read_bytes())
-    (folder / "3.ec00").write_bytes(b"a shard")
+    for name in ("3.ec00", "4.ec00", "4.ecx", "4.vif"):
+        (folder / name).write_bytes(b"damaged")
     metrics_port = free_port()
     server.start(f"-metricsPort={metrics_port}")
     for method in ("VacuumVolumeCompact", "VolumeEcShardsGenerate"):
@@ -507,7 +508,9 @@ def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folde
     for text in ("volume 1 is damaged", "volume has an index but no data", "volume has shards but no index"):
         wait(f"the log to say that {text}", lambda text=text: text in (folder / "volume.log").read_text())
     wait(
-        "the health to name it", lambda: b"damaged volumes: 1, 2, 3 (3 in all)" in get(metrics_port, "/readyz"), ignoring=OSError
+        "the health to name it",
+        lambda: b"damaged volumes: 1, 2, 3, 4 (4 in all)" in get(metrics_port, "/readyz"),
+        ignoring=OSError,
     )
     server.call("VolumeMarkWritable", message((1, 1)))
     assert server.ask("GET", THEIRS) == (200, THEIRS.encode())

@@ -10,7 +10,7 @@ extension VolumeServer {
   static func openShards(
     beside store: VolumeStore, _ configuration: VolumeServerConfiguration, _ lowPriorityPool: BlockingPool?,
     _ onChange: @escaping @Sendable (ShardChange) -> Void, _ master: MasterClient, _ logger: Logger
-  ) async throws(NeedleError) -> ErasureStore {
+  ) async throws(NeedleError) -> (store: ErasureStore, failures: [ErasureStore.Failure]) {
     let found: (store: ErasureStore, failures: [ErasureStore.Failure])
     do {
       found = try await ErasureStore.open(
@@ -24,13 +24,15 @@ extension VolumeServer {
       throw NeedleError(error)
     }
     log(found.failures, to: logger)
-    return found.store
+    return found
   }
 
   private static func log(_ failures: [ErasureStore.Failure], to logger: Logger) {
     for failure in failures {
       logger.error(
-        "mounting shards failed",
+        failure.error == .noIndex(failure.paths.id)
+          ? "volume has shards but no index: check -dir.idx, or copy its .ecx from another server"
+          : "mounting shards failed",
         [
           "volume": .describing(failure.paths.id), "directory": .string(failure.paths.directory.string),
           "cause": .error(failure.error),

@@ -63,14 +63,14 @@ public final class VolumeServer: Sendable {
           "cause": .error(failure.error),
         ])
     }
-    let shards = try await openShards(
+    let (shards, shardFailures) = try await openShards(
       beside: store, configuration, lowPriorityPool, onShardChange, master, logger)
     let state = try await ServerState.load(store, logger: logger)
     let server = VolumeServer(
       configuration, access: access, store: store, shards: shards, state: state, damage: damage,
       master: master,
       logger: logger)
-    try await server.logDamage()
+    try await server.noteDamage(failedToMount: store.failures.map(\.paths.id) + shardFailures.map(\.paths.id))
     return server
   }
 
@@ -162,8 +162,8 @@ extension VolumeServer {
 
   private func isMounted(_ id: VolumeID) -> Bool { store.volume(id) != nil || shards.volume(id) != nil }
 
-  /// Logs the damage that did not make a mount fail, and would otherwise go unnoticed.
-  private func logDamage() async throws(NeedleError) {
+  /// Notes the volumes that the start could not mount, and logs the damage that did not make a mount fail.
+  private func noteDamage(failedToMount failed: [VolumeID]) async throws(NeedleError) {
     for volume in store.volumes where volume.statistics.readOnly.contains(.damaged) {
       logger.error(
         "volume is read-only",
@@ -174,18 +174,8 @@ extension VolumeServer {
         "ignoring an expiry before the encoding: correct expireAtSec in the .vif",
         ["volume": .describing(entry.volume.id), "directory": .string(entry.volume.paths.directory.string)])
     }
-    let failed = Set(store.failures.map(\.paths.id))
     let withoutData = try await indexedVolumes().subtracting(failed).filter { !isMounted($0) }
-    let withoutIndex: [VolumeID]
-    do { withoutIndex = try await shards.volumesWithoutIndex().map(\.id).filter { !isMounted($0) } } catch {
-      throw NeedleError(error)
-    }
-    unmounted.withLock { $0 = failed.union(withoutData).union(withoutIndex) }
-    for id in withoutIndex {
-      logger.error(
-        "volume has shards but no index: check -dir.idx, or copy its .ecx from another server",
-        ["volume": .describing(id)])
-    }
+    unmounted.withLock { $0 = withoutData.union(failed) }
     for id in withoutData.sorted() {
       logger.error(
         "volume has an index but no data: restore its .dat, or copy a replica", ["volume": .describing(id)])

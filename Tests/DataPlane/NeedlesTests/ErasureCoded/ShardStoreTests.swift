@@ -209,7 +209,7 @@ import Testing
     #expect(try await volume.read(4).data == needle(4, 500).data)
   }
 
-  @Test func removesIncompleteEncodingAndIgnoresShardsWithoutIndex() async throws {
+  @Test func removesIncompleteEncodingAndReportsShardsWithoutIndex() async throws {
     let server = try Server()
     let volume = try await server.fixture.create(Server.lengths)
     try await VolumeEncoder(server.fixture.parts).run(volume)
@@ -224,7 +224,7 @@ import Testing
     let index = try server.fixture.content(server.paths(0).path(.shardIndex))
     try server.files.remove(server.paths(0).path(.shardIndex))
     (volumes, store, failures) = try await server.open()
-    #expect(failures.isEmpty && store.open.isEmpty)
+    #expect(failures.map(\.error) == [.noIndex(7)] && store.open.isEmpty)
     #expect(try await store.volumesWithoutIndex().map(\.id) == [7])
     await #expect(throws: ErasureError.noIndex(7)) { try await store.mount(7, collection: "c", 0) }
     try server.files.replace(atomically: server.paths(0).path(.shardIndex), with: index)

@@ -108,9 +108,8 @@ private struct UnopenedShards {
         _ = try group.paths.removeShards(files)
         continue
       }
-      guard let owner else { continue }
       do {
-        try group.paths.copyShardIndex(from: owner, files)
+        if let owner { try group.paths.copyShardIndex(from: owner, files) }
       } catch {
         // The shards are read with the index of the other directory.
       }
