@@ -235,10 +235,11 @@ def plan(selection, options):
     if options.sanitize:
         scratch = f".build-{options.sanitize}"
         programs = Path(scratch, "debug").absolute()
-        # The default linker prints pages of warnings with sanitizers.
-        build = ["swift", "build", f"--sanitize={options.sanitize}", "--scratch-path", scratch, "-Xlinker", "-fuse-ld=lld"]
+        build = ["swift", "build", f"--sanitize={options.sanitize}", "--scratch-path", scratch]
         # LeakSanitizer does not recognize references that Swift stores with tag bits.
-        env["ASAN_OPTIONS"] = f"detect_leaks=0:{os.environ.get('ASAN_OPTIONS', '')}"
+        # An allocator that returns memory by a timer reads the clock, and so deadlocks with libfaketime, which allocates.
+        for name, own in {"ASAN_OPTIONS": "detect_leaks=0", "TSAN_OPTIONS": "halt_on_error=1"}.items():
+            env[name] = f"{own}:allocator_release_to_os_interval_ms=-1:{os.environ.get(name, '')}"
     else:
         programs, build = ROOT / PROFILE_FOLDER, ["scripts/build"]
     env["BUILT_PROGRAMS"] = programs
