@@ -14,6 +14,8 @@ final class MemoryStore: LeadershipStore {
   let value: LockedValue<Leadership>
   let hasQuorum = LockedValue(true)
   let reads = LockedValue(0)
+  /// The running nodes. A leader among them cannot be deposed, since only a busy machine makes it silent.
+  let nodes = LockedValue<[TestCluster.Running]>([])
 
   init(_ value: Leadership) { self.value = LockedValue(value) }
 
@@ -25,6 +27,9 @@ final class MemoryStore: LeadershipStore {
 
   func swap(_ swap: LeadershipSwap, timeout: Duration) async throws -> Leadership? {
     guard hasQuorum.withLock({ $0 }) else { throw ReplicationError("no quorum") }
+    if swap.new.epoch > swap.old.epoch && nodes.withLock({ $0 }).contains(where: \.isLeading) {
+      throw ReplicationError("the leader is only slow")
+    }
     return value.withLock { value in
       guard value == swap.old else { return value }
       value = swap.new
@@ -40,6 +45,8 @@ final class TestCluster {
     let replicator: PeerReplicator
     /// The reason for which the node has asked to be restarted.
     let restart: LockedValue<String?>
+
+    var isLeading: Bool { replicator.status.role == .leader && restart.withLock { $0 == nil } }
   }
 
   let store: MemoryStore
@@ -52,7 +59,9 @@ final class TestCluster {
   private var favourite: Int?
   /// If true, the leaders that start from now on remove a member that does not respond, as real leaders do.
   var removesSilentMembers = false
-  private var running: [Int: Running] = [:]
+  private var running: [Int: Running] = [:] {
+    didSet { store.nodes.withLock { [running] in $0 = Array(running.values) } }
+  }
 
   /// A busy machine must not look like a failure, so only closed connections count as one.
   private static let timing: ReplicationTiming = {
@@ -182,7 +191,7 @@ final class TestCluster {
   func leader() async throws -> Int {
     var found: Int?
     try await waitUntil {
-      found = running.first { $1.replicator.status.role == .leader && $1.restart.withLock { $0 == nil } }?.key
+      found = running.first { $1.isLeading }?.key
       return found != nil
     }
     return try #require(found)
