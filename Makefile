@@ -68,7 +68,7 @@ crash-test: ## test the log and the projection engine with thousands of simulate
 	@$(TEST) --install --long Probes
 	@scripts/crash-test
 
-test-sanitize: ## run the Swift tests and some system tests in debug builds under AddressSanitizer, then ThreadSanitizer
+test-sanitize: ## run the Swift tests and some system tests under AddressSanitizer, then ThreadSanitizer
 	@$(TEST) --sanitize address $(or $(PART),Swift admin sync volume)
 	@$(TEST) --sanitize thread $(or $(PART),Swift admin sync volume)
 

@@ -19,6 +19,10 @@ let alwaysOptimized: Set = ["Core", "ErasureCoding", "HTTP", "JSON", "Protobuf",
 let isQuick = Context.environment["VARVE_PROFILE"] == "quick"
 /// CI does without debug information, which does not change the code.
 let hasDebugInformation = !isQuick && Context.environment["DEBUG_INFO"] != "0"
+/// A build for ThreadSanitizer needs the waiters of a debug build, and has to export the sanitizer's `malloc`.
+let isSanitized = Context.environment["SANITIZED"] == "1"
+/// The program exports none of its 100,000 symbols, because each start would read them all.
+let staticLinking = isSanitized ? [] : ["-static-stdlib", "-Xlinker", "--no-export-dynamic"]
 
 /// The test targets of `make test` and of a plain `swift test`: the rules of the log, replication, the engine and each domain.
 let basicTests = [
@@ -56,6 +60,7 @@ func settings(_ name: String, _ optimization: Optimization, isForTests: Bool = f
   // The compiler's checks of its own intermediate code take 7 % of its time, and do not change its output.
   var flags = [optimization.rawValue, "-Xfrontend", "-disable-llvm-verify", "-Xfrontend", "-sil-verify-none"]
   if isQuick { flags.append("-DQUICK") }
+  if isSanitized { flags.append("-DDEBUG") }
   // Debug information takes another eighth, and an unoptimized check that fails names its line without it. SwiftPM puts `-g` after
   // our flags, so only an option of the frontend overrides it.
   if !hasDebugInformation || isForTests { flags += ["-Xfrontend", "-gnone"] }
@@ -286,9 +291,7 @@ let programs: [Target] = [
     exclude: ["README.md"],
     swiftSettings: settings("varve", .off),
     linkerSettings: [
-      .unsafeFlags(["-static-stdlib"] + (isQuick ? ["-use-ld=lld"] : []), .when(configuration: .release)),
-      // Nothing looks up the program's 100,000 symbols, but each start would read them all.
-      .unsafeFlags(["-Xlinker", "--no-export-dynamic"], .when(configuration: .release)),
+      .unsafeFlags(staticLinking + (isQuick ? ["-use-ld=lld"] : []), .when(configuration: .release)),
       // The packages have librdkafka there.
       .unsafeFlags(["-Xlinker", "-rpath", "-Xlinker", "$ORIGIN/../lib/varve"]),
     ]),

@@ -27,6 +27,7 @@ from System.harness.process import PROFILE_FOLDER, ROOT, Process
 LOGS = Path(".build/test-logs")
 SYSTEM = Path("Tests/System")
 EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
+EXPECTED_RACES = Path("Tests/expected-races.txt")
 CORES = os.sched_getaffinity(0)
 # Further jobs would run out of ports.
 JOBS_MAXIMUM = min(4 * len(CORES), 24)
@@ -234,12 +235,18 @@ def plan(selection, options):
         env["TEST_MEMORY"] = memory
     if options.sanitize:
         scratch = f".build-{options.sanitize}"
-        programs = Path(scratch, "debug").absolute()
-        build = ["swift", "build", f"--sanitize={options.sanitize}", "--scratch-path", scratch]
+        if options.sanitize == "address":
+            programs, build = ROOT / scratch / "debug", ["swift", "build", "--scratch-path", scratch]
+        else:
+            # A debug build is too slow for ThreadSanitizer, so this is the quick profile.
+            programs = ROOT / scratch / "release"
+            build = ["env", "RELEASE=", "SANITIZED=1", f"BUILD_FOLDER={scratch}", "scripts/build"]
+        build.append(f"--sanitize={options.sanitize}")
         # LeakSanitizer does not recognize references that Swift stores with tag bits.
+        own = {"ASAN_OPTIONS": "detect_leaks=0", "TSAN_OPTIONS": f"halt_on_error=1:suppressions={ROOT / EXPECTED_RACES}"}
         # An allocator that returns memory by a timer reads the clock, and so deadlocks with libfaketime, which allocates.
-        for name, own in {"ASAN_OPTIONS": "detect_leaks=0", "TSAN_OPTIONS": "halt_on_error=1"}.items():
-            env[name] = f"{own}:allocator_release_to_os_interval_ms=-1:{os.environ.get(name, '')}"
+        for name, value in own.items():
+            env[name] = f"{value}:allocator_release_to_os_interval_ms=-1:{os.environ.get(name, '')}"
     else:
         programs, build = ROOT / PROFILE_FOLDER, ["scripts/build"]
     env["BUILT_PROGRAMS"] = programs
@@ -388,7 +395,7 @@ def main():
     parser.add_argument("--seed", type=int, help="the seed of the random choices")
     parser.add_argument("--install", action="store_true", help="only install what these tests need")
     parser.add_argument("--only", default="", help="run only the tests of a part whose names contain this word")
-    parser.add_argument("--sanitize", choices=["address", "thread"], help="use a debug build with this sanitizer")
+    parser.add_argument("--sanitize", choices=["address", "thread"], help="use a build with this sanitizer")
     options = parser.parse_args()
     # Ending by an exception stops the running jobs.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

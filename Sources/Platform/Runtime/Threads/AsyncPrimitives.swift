@@ -2,7 +2,7 @@
 // release build saves their allocation and 100 ns.
 #if DEBUG
   /// The continuation of a suspended task: resume it exactly once.
-  public typealias Waiter<Output> = CheckedContinuation<Output, Never>
+  public typealias Waiter<Output> = CheckedWaiter<Output>
 #else
   /// The continuation of a suspended task: resume it exactly once.
   public typealias Waiter<Output> = UnsafeContinuation<Output, Never>
@@ -13,7 +13,7 @@
 @inline(__always)
 public func suspend<Output: Sendable>(_ body: (Waiter<Output>) -> Void) async -> Output {
   #if DEBUG
-    await withCheckedContinuation(body)
+    await CheckedWaiter.suspend(body)
   #else
     // This variant does not switch executors before it suspends, which would cost 40 of 260 ns.
     await _unsafeInheritExecutor_withUnsafeContinuation(body)
