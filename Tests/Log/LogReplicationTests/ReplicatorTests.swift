@@ -57,7 +57,7 @@ import Testing
   }
 
   @Test func aRoundTo100PartitionsTakesOneSyncOnEachNode() async throws {
-    try await TestCluster.with(3) { cluster in
+    try await TestCluster.with(3, isTimeless: true) { cluster in
       var settings = TopicSettings()
       settings.partitions = 100
       let topic = try await cluster[0].log.createTopic(name, settings)

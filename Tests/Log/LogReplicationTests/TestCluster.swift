@@ -57,6 +57,7 @@ final class TestCluster {
   var disks: [SimulatedFileSystem]
   private let pool: BlockingPool
   private var favourite: Int?
+  private var timeOfLogs: any TimeSource = SystemTime()
   /// If true, the leaders that start from now on remove a member that does not respond, as real leaders do.
   var removesSilentMembers = false
   private var running: [Int: Running] = [:] {
@@ -98,9 +99,14 @@ final class TestCluster {
   }
 
   /// Runs `body` once all nodes are in sync.
-  static func with(_ count: Int, _ body: (TestCluster) async throws -> Void) async throws {
+  ///
+  /// - Parameter isTimeless: stops the clocks of the logs and keeps followers from campaigning, so that slowness causes no I/O.
+  static func with(_ count: Int, isTimeless: Bool = false, _ body: (TestCluster) async throws -> Void)
+    async throws
+  {
     try await withPool(threads: 4, queueLimit: 4096) { pool in
       let cluster = try TestCluster(count, pool: pool)
+      if isTimeless { (cluster.favourite, cluster.timeOfLogs) = (0, ManualTime()) }
       let outcome = await Result { () async throws in
         for index in 0..<count { try await cluster.start(index) }
         try await cluster.waitUntilInSync(count)
@@ -126,7 +132,7 @@ final class TestCluster {
     }
     var settings = EventLog.Configuration(path: Self.path)
     settings.isReplicated = true
-    let log = try await EventLog.open(settings, files: files, pool: pool)
+    let log = try await EventLog.open(settings, files: files, pool: pool, time: timeOfLogs)
     var configuration = ReplicatorConfiguration(
       key: keys[index], cluster: id, leadership: store.value.withLock { $0 },
       address: try SocketAddress("\(roster.nodes[index].address)"))
