@@ -1,5 +1,5 @@
 import Glibc
-import Synchronization
+import Runtime
 
 /// A TCP port of 127.0.0.1 that no other test gets while this process runs, so that it stays free until its server starts, and
 /// while that restarts. The same holds for the port 10,000 above, which SeaweedFS uses for gRPC.
@@ -16,7 +16,7 @@ public func freePort() throws -> UInt16 {
 }
 
 /// The rest of the block that was reserved last.
-private let reservedPorts = Mutex<Range<UInt16>>(0..<0)
+private let reservedPorts = LockedValue<Range<UInt16>>(0..<0)
 
 /// A block belongs to the process that has bound its first port for UDP. free_port.py does the same.
 private func reserveBlock() throws -> Range<UInt16> {
