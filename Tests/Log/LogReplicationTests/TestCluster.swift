@@ -98,7 +98,7 @@ final class TestCluster {
     return record
   }
 
-  /// Runs `body` once all nodes are in sync.
+  /// Runs `body` once all nodes are in sync, and the first node accepts appends.
   ///
   /// - Parameter isTimeless: stops the clocks of the logs and keeps followers from campaigning, so that slowness causes no I/O.
   static func with(_ count: Int, isTimeless: Bool = false, _ body: (TestCluster) async throws -> Void)
@@ -110,6 +110,7 @@ final class TestCluster {
       let outcome = await Result { () async throws in
         for index in 0..<count { try await cluster.start(index) }
         try await cluster.waitUntilInSync(count)
+        try await waitUntil { cluster[0].log.acceptsAppends }
         try await body(cluster)
       }
       for index in cluster.running.keys { try await cluster.kill(index) }
