@@ -49,6 +49,7 @@ struct VolumesFeature: Feature {
     scope.run {
       let interval = VolumeServer.remoteMaintenanceInterval
       await PeriodicJob("volume-maintenance", every: interval, after: .zero, time: scope.time).run {
+        await server.forgetResolvedFailures()
         reportDamage(of: server, to: scope.health)
         await server.saveDamage()
         if tiers != nil { await server.maintainRemoteStorages() }
@@ -68,7 +69,7 @@ struct VolumesFeature: Feature {
     if !damaged.isEmpty {
       let ids = damaged.prefix(20).map { "\($0)" }.joined(separator: ", ")
       health.state = .degraded(
-        reason: "damaged volumes: \(ids) (\(damaged.count) in all); a scrub shows the damage")
+        reason: "damaged volumes: \(ids) (\(damaged.count) in all); the log or a scrub shows the damage")
     } else if case .degraded = health.state {
       health.state = .ready
     }

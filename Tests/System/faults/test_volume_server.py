@@ -500,6 +500,9 @@ def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folde
     (folder / "2.idx").write_bytes(index.read_bytes())
     for name in ("3.ec00", "4.ec00", "4.ecx", "4.vif"):
         (folder / name).write_bytes(b"damaged")
+    # A file that cannot even be examined does not stop the server either.
+    (folder / "5.vif").mkdir()
+    (folder / "6.ec00").symlink_to("nowhere")
     metrics_port = free_port()
     server.start(f"-metricsPort={metrics_port}")
     for method in ("VacuumVolumeCompact", "VolumeEcShardsGenerate"):
@@ -509,7 +512,7 @@ def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folde
         wait(f"the log to say that {text}", lambda text=text: text in (folder / "volume.log").read_text())
     wait(
         "the health to name it",
-        lambda: b"damaged volumes: 1, 2, 3, 4 (4 in all)" in get(metrics_port, "/readyz"),
+        lambda: b"damaged volumes: 1, 2, 3, 4, 5, 6 (6 in all)" in get(metrics_port, "/readyz"),
         ignoring=OSError,
     )
     server.call("VolumeMarkWritable", message((1, 1)))

@@ -12,6 +12,7 @@ public final class SortedIndexFile: Sendable {
   private let width: OffsetWidth
   /// Number of complete rows.
   public let count: Int
+  let hasPartialRow: Bool
   /// First key of every page. With them a search reads one page of the file, and checks whether one is in
   /// memory.
   private let pageKeys: SparseKeys
@@ -23,6 +24,7 @@ public final class SortedIndexFile: Sendable {
     let bytes = try file.status().bytes
     self.width = width
     count = bytes / width.rowBytes
+    hasPartialRow = bytes % width.rowBytes != 0
     mapping = count == 0 ? nil : try file.map(at: 0, length: count * width.rowBytes)
     pageKeys = SparseKeys(count: (count * width.rowBytes + Self.pageBytes - 1) / Self.pageBytes)
   }

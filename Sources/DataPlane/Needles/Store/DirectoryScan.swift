@@ -9,11 +9,12 @@ struct DirectoryScan {
 
   var files: any FileSystem { parts.files }
 
-  /// Recovers interrupted vacuums, and returns the volumes to open.
-  func run() throws(FileError) -> [VolumePaths] {
+  /// Recovers interrupted vacuums, and returns the volumes to open, and those whose files cannot be examined.
+  func run() throws(FileError) -> (found: [VolumePaths], failures: [VolumeStore.Failure]) {
     try recoverCompactions()
     var seen: Set<String> = []
     var found: [VolumePaths] = []
+    var failures: [VolumeStore.Failure] = []
     for entry in try files.list(location.settings.path) {
       guard let kind = [VolumeFile.index, .info].first(where: { entry.name.hasSuffix($0.rawValue) }) else {
         continue
@@ -22,12 +23,15 @@ struct DirectoryScan {
       guard let paths = paths(name), !seen.contains(String(name)) else {
         continue
       }
-      if try isVolume(paths, foundBy: kind) {
-        seen.insert(String(name))
+      do {
+        guard try isVolume(paths, foundBy: kind) else { continue }
         found.append(paths)
+      } catch {
+        failures.append(VolumeStore.Failure(paths: paths, error: .file(error)))
       }
+      seen.insert(String(name))
     }
-    return found
+    return (found, failures)
   }
 
   /// Finds a volume by ID. Ignores shards beside it, because the caller requested the volume.

@@ -70,11 +70,12 @@ public final class VolumeStore: Sendable {
   public static func open(
     _ configuration: Configuration, _ parts: VolumeDependencies
   ) async throws(NeedleError) -> VolumeStore {
-    let (locations, found) = try await parts.pool.perform(
+    let (locations, found, scanFailures) = try await parts.pool.perform(
       whenFull: .wait, refusal: { NeedleError.notRun($0) },
       { () throws(NeedleError) in
         var locations: [DiskLocation] = []
         var found: [(DiskLocation, VolumePaths)] = []
+        var failures: [Failure] = []
         for (index, settings) in configuration.locations.enumerated() {
           let location = try NeedleError.wrapFileErrors { () throws(FileError) in
             try DiskLocation(
@@ -84,13 +85,13 @@ public final class VolumeStore: Sendable {
           locations.append(location)
           let scan = DirectoryScan(location: location, parts: parts)
           try parts.orphanedObjects.recover(scan)
-          found += try NeedleError.wrapFileErrors { () throws(FileError) in try scan.run() }.map {
-            (location, $0)
-          }
+          let scanned = try NeedleError.wrapFileErrors { () throws(FileError) in try scan.run() }
+          found += scanned.found.map { (location, $0) }
+          failures += scanned.failures
         }
-        return (locations, found)
+        return (locations, found, failures)
       })
-    var failures: [Failure] = []
+    var failures = scanFailures
     for (location, paths, outcome) in await openAll(found, parts) {
       switch outcome {
       case .success(let volume):
@@ -261,18 +262,13 @@ extension VolumeStore {
         var (complete, incomplete): (Set<VolumeID>, Set<VolumeID>) = ([], [])
         for directory in directories {
           for entry in try files.list(directory) {
-            if let id = Self.volume(entry.name, .index) { complete.insert(id) }
-            if let id = Self.volume(entry.name, .incomplete) { incomplete.insert(id) }
+            if let id = VolumePaths.id(ofFile: entry.name, .index) { complete.insert(id) }
+            if let id = VolumePaths.id(ofFile: entry.name, .incomplete) { incomplete.insert(id) }
           }
         }
         return complete.subtracting(incomplete)
       }
     }
-  }
-
-  private static func volume(_ name: String, _ file: VolumeFile) -> VolumeID? {
-    name.hasSuffix(file.rawValue)
-      ? VolumePaths.parse(name: name.dropLast(file.rawValue.count))?.id : nil
   }
 
   // MARK: Maintenance

@@ -69,6 +69,11 @@ public struct VolumePaths: Hashable, Sendable {
     return VolumeID(parsing: number).map { (String(name[..<separator]), $0) }
   }
 
+  /// The ID in the name of a file; nil unless the file is of this kind.
+  public static func id(ofFile name: String, _ kind: VolumeFile) -> VolumeID? {
+    name.hasSuffix(kind.rawValue) ? parse(name: name.dropLast(kind.rawValue.count))?.id : nil
+  }
+
   // MARK: Removal
 
   /// Extensions of needle map databases, such as SeaweedFS's LevelDB. Servers recreate them when they are

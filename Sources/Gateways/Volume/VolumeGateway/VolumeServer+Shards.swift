@@ -10,7 +10,7 @@ extension VolumeServer {
   static func openShards(
     beside store: VolumeStore, _ configuration: VolumeServerConfiguration, _ lowPriorityPool: BlockingPool?,
     _ onChange: @escaping @Sendable (ShardChange) -> Void, _ master: MasterClient, _ logger: Logger
-  ) async throws(NeedleError) -> (store: ErasureStore, failures: [ErasureStore.Failure]) {
+  ) async throws(NeedleError) -> ErasureStore {
     let found: (store: ErasureStore, failures: [ErasureStore.Failure])
     do {
       found = try await ErasureStore.open(
@@ -24,7 +24,7 @@ extension VolumeServer {
       throw NeedleError(error)
     }
     log(found.failures, to: logger)
-    return found
+    return found.store
   }
 
   private static func log(_ failures: [ErasureStore.Failure], to logger: Logger) {
@@ -35,7 +35,20 @@ extension VolumeServer {
           : "mounting shards failed",
         [
           "volume": .describing(failure.paths.id), "directory": .string(failure.paths.directory.string),
-          "cause": .error(failure.error),
+          "shards": .describing(failure.shards), "cause": .error(failure.error),
+        ])
+    }
+  }
+
+  /// Logs the damage that did not keep shards from being mounted.
+  func logDamagedShards() {
+    for volume in shards.open.map(\.volume) {
+      guard let damage = volume.evidentDamage else { continue }
+      logger.error(
+        "erasure-coded volume is damaged",
+        [
+          "volume": .describing(volume.id), "directory": .string(volume.paths.directory.string),
+          "cause": .string(damage),
         ])
     }
   }
@@ -44,6 +57,7 @@ extension VolumeServer {
   func discoverShards() async {
     do {
       Self.log(try await shards.discoverShards(), to: logger)
+      logDamagedShards()
     } catch {
       logger.error("searching shards failed", ["cause": .error(error)])
     }

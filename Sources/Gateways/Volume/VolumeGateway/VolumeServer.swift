@@ -19,7 +19,7 @@ public final class VolumeServer: Sendable {
 
   private let currentAccess: LockedValue<VolumeServerAccess>
   private let stopping = LockedValue(false)
-  /// Volumes that the start found and could not mount.
+  /// Volumes that a scan of the directories found and could not mount.
   private let unmounted = LockedValue<Set<VolumeID>>([])
   /// The faults of a volume are the modes in which its last scrubs have found damage.
   private let damage: DamageStore
@@ -63,14 +63,14 @@ public final class VolumeServer: Sendable {
           "cause": .error(failure.error),
         ])
     }
-    let (shards, shardFailures) = try await openShards(
+    let shards = try await openShards(
       beside: store, configuration, lowPriorityPool, onShardChange, master, logger)
     let state = try await ServerState.load(store, logger: logger)
     let server = VolumeServer(
       configuration, access: access, store: store, shards: shards, state: state, damage: damage,
       master: master,
       logger: logger)
-    try await server.noteDamage(failedToMount: store.failures.map(\.paths.id) + shardFailures.map(\.paths.id))
+    try await server.noteDamage()
     return server
   }
 
@@ -110,31 +110,41 @@ public final class VolumeServer: Sendable {
 extension VolumeServer {
   /// Mounts volumes that were added to the directories since the start.
   public func discoverVolumes() async throws(NeedleError) {
-    for id in try await indexedVolumes().sorted() where store.volume(id) == nil {
+    for id in try await volumes(with: [.index]).sorted() where store.volume(id) == nil {
       do {
         try await store.mount(id)
         logger.info("mounted new volume", ["volume": .describing(id)])
       } catch {
         logger.error("mounting volume failed", ["volume": .describing(id), "cause": .error(error)])
+        unmounted.withLock { _ = $0.insert(id) }
       }
     }
     await discoverShards()
   }
 
-  /// The volumes that need an operator: damaged ones, and those that have not been mounted since the start.
+  /// The volumes that need an operator: damaged ones, and those with files that could not be mounted.
   public func damagedVolumes() -> [VolumeID] {
-    let mounted = unmounted.withLock { $0 }.filter { isMounted($0) }
-    var ids = unmounted.withLock { ids in
-      ids.subtract(mounted)
-      return ids
-    }
+    var ids = unmounted.withLock { $0 }.filter { !isMounted($0) }.union(shards.damagedVolumes)
     for case .volume(let id) in damage.list.all(.volume).keys where isMounted(VolumeID(rawValue: id)) {
       ids.insert(VolumeID(rawValue: id))
     }
     ids.formUnion(store.volumes.filter { $0.statistics.readOnly.contains(.damaged) }.map(\.id))
     ids.formUnion(store.volumes.filter { $0.expiry?.conflict != nil }.map(\.id))
-    ids.formUnion(shards.open.map(\.volume).filter(\.hasInvalidExpiry).map(\.id))
     return ids.sorted()
+  }
+
+  /// Forgets the volumes and shards that could not be mounted, if they have been mounted or deleted since.
+  public func forgetResolvedFailures() async {
+    do {
+      try await shards.forgetResolvedFailures()
+      let failed = unmounted.withLock { $0 }
+      if failed.isEmpty { return }
+      let present = try await volumes(with: [.index, .data, .info])
+      let resolved = failed.filter { isMounted($0) || !present.contains($0) }
+      unmounted.withLock { $0.subtract(resolved) }
+    } catch {
+      logger.error("listing volumes failed", ["cause": .error(error)])
+    }
   }
 
   /// Calls `body` whenever a scrub has changed what is known about damage.
@@ -163,18 +173,15 @@ extension VolumeServer {
   private func isMounted(_ id: VolumeID) -> Bool { store.volume(id) != nil || shards.volume(id) != nil }
 
   /// Notes the volumes that the start could not mount, and logs the damage that did not make a mount fail.
-  private func noteDamage(failedToMount failed: [VolumeID]) async throws(NeedleError) {
+  private func noteDamage() async throws(NeedleError) {
     for volume in store.volumes where volume.statistics.readOnly.contains(.damaged) {
       logger.error(
         "volume is read-only",
         ["volume": .describing(volume.id), "cause": .error(NeedleError.damaged(volume.id))])
     }
-    for entry in shards.open where entry.volume.hasInvalidExpiry {
-      logger.error(
-        "ignoring an expiry before the encoding: correct expireAtSec in the .vif",
-        ["volume": .describing(entry.volume.id), "directory": .string(entry.volume.paths.directory.string)])
-    }
-    let withoutData = try await indexedVolumes().subtracting(failed).filter { !isMounted($0) }
+    logDamagedShards()
+    let failed = store.failures.map(\.paths.id)
+    let withoutData = try await volumes(with: [.index]).subtracting(failed).filter { !isMounted($0) }
     unmounted.withLock { $0 = withoutData.union(failed) }
     for id in withoutData.sorted() {
       logger.error(
@@ -198,12 +205,8 @@ extension VolumeServer {
     }
   }
 
-  private func indexedVolumes() async throws(NeedleError) -> Set<VolumeID> {
-    Set(try await names(ending: .index).compactMap { VolumePaths.parse(name: $0[...])?.id })
-  }
-
-  /// The names, without extension, of all files of one kind.
-  private func names(ending file: VolumeFile) async throws(NeedleError) -> [String] {
+  /// The volumes that have a file of one of these kinds.
+  private func volumes(with kinds: [VolumeFile]) async throws(NeedleError) -> Set<VolumeID> {
     let (files, paths) = (
       store.parts.files, Set(store.locations.flatMap { [$0.settings.path, $0.indexPath] })
     )
@@ -211,13 +214,13 @@ extension VolumeServer {
       whenFull: .wait, refusal: { NeedleError.notRun($0) },
       { () throws(NeedleError) in
         try NeedleError.wrapFileErrors { () throws(FileError) in
-          var names: [String] = []
+          var ids: Set<VolumeID> = []
           for path in paths {
-            for entry in try files.list(path) where entry.name.hasSuffix(file.rawValue) {
-              names.append(String(entry.name.dropLast(file.rawValue.count)))
+            for entry in try files.list(path) {
+              ids.formUnion(kinds.compactMap { VolumePaths.id(ofFile: entry.name, $0) })
             }
           }
-          return names
+          return ids
         }
       })
   }

@@ -233,6 +233,67 @@ import Testing
     try await expectAll(store)
   }
 
+  @Test(arguments: [false, true]) func keepsShardsWithoutIndexBesideDamagedVolume(isZeroed: Bool) async throws
+  {
+    let server = try Server()
+    let volume = try await server.fixture.create(Server.lengths)
+    try await VolumeEncoder(server.fixture.parts).run(volume)
+    try await volume.close()
+    try server.files.remove(server.paths(0).path(.shardIndex))
+    let data = try server.files.open(server.paths(0).path(.data), [.read, .write])
+    let bytes = try data.status().bytes
+    try data.truncate(to: isZeroed ? 0 : 3000)
+    if isZeroed { try data.truncate(to: bytes) }
+    let (_, store, failures) = try await server.open()
+    #expect(failures.map(\.error) == [.noIndex(7)] && store.damagedVolumes == [7])
+    #expect(try await store.inventory().flatMap(\.closed).count == 14)
+  }
+
+  @Test(
+    "A volume is named while a file of a wrong length exists",
+    arguments: [
+      ("/b/c_7.ec03", 0), ("/b/c_7.ec03", 100), ("/a/c_7.ecx", 0), ("/a/c_7.ecx", 40), ("/a/c_7.vif", 5),
+    ])
+  func namesVolumeWithTruncatedFile(path: String, bytes: Int) async throws {
+    let server = try Server()
+    try await server.fixture.createShards(Server.lengths)
+    try server.move(0..<7, to: 1)
+    try server.files.open(FilePath(path), [.read, .write]).truncate(to: bytes)
+    let (_, store, _) = try await server.open()
+    try await store.forgetResolvedFailures()
+    #expect(store.damagedVolumes == [7])
+    // An invalid description is not copied to the other disk.
+    #expect(try server.has(.info, on: 1) == !path.hasSuffix(".vif"))
+    try await store.deleteAll(7, collection: "c")
+    try await store.forgetResolvedFailures()
+    #expect(store.damagedVolumes.isEmpty)
+  }
+
+  @Test func namesVolumeUntilAllShardsAreMounted() async throws {
+    let server = try Server()
+    try await server.fixture.createShards(Server.lengths)
+    try server.files.rename(server.paths(0).path(.shardIndex), to: "/a/index")
+    let (_, store, _) = try await server.open()
+    try server.files.rename("/a/index", to: server.paths(0).path(.shardIndex))
+    for shard in 0..<14 {
+      #expect(store.damagedVolumes == [7])
+      try await store.mount(7, collection: "c", shard)
+      try await store.forgetResolvedFailures()
+    }
+    await store.unmount(7, [3])
+    #expect(store.damagedVolumes.isEmpty)
+  }
+
+  @Test func strayShardDoesNotKeepOthersFromBeingMounted() async throws {
+    let server = try Server()
+    try await server.fixture.createShards(Server.lengths)
+    try server.files.replace(
+      atomically: server.paths(0).shardPath(14), with: server.fixture.content(server.paths(0).shardPath(0)))
+    let (_, store, failures) = try await server.open()
+    #expect(failures.map(\.shards) == [[14]] && store.damagedVolumes == [7])
+    try await expectAll(store)
+  }
+
   @Test func removesFewShardsBesideWholeVolume() async throws {
     for (shards, isRemoved) in [(0..<3, true), (0..<10, false)] {
       let server = try Server()

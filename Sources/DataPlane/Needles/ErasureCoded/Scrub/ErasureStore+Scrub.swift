@@ -43,9 +43,7 @@ extension ErasureStore {
         let check = try IndexCheck(file, bytes: bytes, version: volume.version, width: width)
         scrub.needleCount = check.rowCount
         scrub.faults.add(check.faults) { .index($0) }
-        // A volume without needles has an empty index.
-        let hadNeedles = volume.info.dataFileBytes != Superblock.bytes
-        if bytes == 0 && hadNeedles { scrub.add(.emptyIndex(volume.id)) }
+        if bytes == 0 && volume.hadRecords { scrub.add(.emptyIndex(volume.id)) }
       } catch {
         scrub.add(.volume(.file(error)))
       }

@@ -23,6 +23,7 @@ extension ErasureStore {
       }
     }
     for location in volumes.locations { store.countShards(in: location) }
+    store.remember(failures)
     return (store, failures)
   }
 
@@ -41,18 +42,44 @@ extension ErasureStore {
       do {
         try await parts.pool.onShards { [self] () throws(ErasureError) in try requireCurrent(group.paths) }
       } catch {
-        failures.append(Failure(paths: group.paths, error: error))
+        failures.append(Failure(paths: group.paths, shards: new, error: error))
         continue
       }
       for shard in new {
         do {
           try await mount(group.paths.id, collection: group.paths.collection, shard)
         } catch {
-          failures.append(Failure(paths: group.paths, error: error))
+          failures.append(Failure(paths: group.paths, shards: [shard], error: error))
         }
       }
     }
+    remember(failures)
     return failures
+  }
+
+  /// Keeps the failures of a scan. Outdated shards are left out, because the volume that replaces them has all data.
+  private func remember(_ failures: [Failure]) {
+    let missed = failures.filter { $0.error != .outdatedShards($0.paths.id) }
+    unmountable.withLock { $0 = Dictionary(missed.map { ($0.paths.id, Set($0.shards)) }) { $0.union($1) } }
+  }
+
+  /// Forgets the shards that could not be mounted, if they have been mounted or deleted since.
+  public func forgetResolvedFailures() async throws(ErasureError) {
+    let before = unmountable.withLock { $0 }
+    if before.isEmpty { return }
+    let found = Dictionary(grouping: try await inventory(), by: \.id)
+    for (id, shards) in before {
+      let directories = found[id] ?? []
+      let left = shards.intersection(directories.flatMap(\.closed)).subtracting(directories.flatMap(\.open))
+      // A scan may have found other failures meanwhile.
+      unmountable.withLock { if $0[id] == shards { $0[id] = left.isEmpty ? nil : left } }
+    }
+  }
+
+  /// The volumes with shards that could not be mounted, or with files that are evidently damaged.
+  public var damagedVolumes: Set<VolumeID> {
+    Set(unmountable.withLock { $0 }.keys).union(
+      open.map(\.volume).filter { $0.evidentDamage != nil }.map(\.id))
   }
 
   /// The shards in all directories, grouped by volume.
@@ -65,23 +92,27 @@ extension ErasureStore {
     return found.sorted { $0.key < $1.key }.map(\.value)
   }
 
-  /// Mounts the shards of a volume.
+  /// Mounts the shards of a volume. A shard that fails does not keep the others from being mounted.
   private func openAll(_ groups: [DiscoveredShards]) -> [Failure] {
     let kept: [DiscoveredShards]
     do {
       kept = try UnopenedShards(groups, locations, parts.files).cleanedUp()
     } catch {
-      return groups.map { Failure(paths: $0.paths, error: .file(error)) }
+      return groups.map { Failure(paths: $0.paths, shards: $0.shards, error: .file(error)) }
     }
     var failures: [Failure] = []
     for group in kept {
       do {
         try requireCurrent(group.paths)
         let entry = try entry(in: group.location, group.paths)
-        for shard in group.shards { try entry.volume.mount(shard) }
-        put(entry)
+        for shard in group.shards {
+          do { try entry.volume.mount(shard) } catch {
+            failures.append(Failure(paths: group.paths, shards: [shard], error: error))
+          }
+        }
+        if !entry.volume.shards.isEmpty { put(entry) }
       } catch {
-        failures.append(Failure(paths: group.paths, error: error))
+        failures.append(Failure(paths: group.paths, shards: group.shards, error: error))
       }
     }
     return failures
@@ -104,12 +135,16 @@ private struct UnopenedShards {
     let owner = try groups[0].paths.ownerOfShardIndex(locations, files)
     var kept: [DiscoveredShards] = []
     for group in groups {
-      if try isUseless(group, hasIndex: owner != nil) {
+      if isUseless(group, hasIndex: owner != nil) {
         _ = try group.paths.removeShards(files)
         continue
       }
       do {
-        if let owner { try group.paths.copyShardIndex(from: owner, files) }
+        if let owner {
+          // A copy of an invalid description would outlast the repair of the original.
+          _ = try VolumeInfo.load(files, from: owner.path(.info))
+          try group.paths.copyShardIndex(from: owner, files)
+        }
       } catch {
         // The shards are read with the index of the other directory.
       }
@@ -118,30 +153,32 @@ private struct UnopenedShards {
     return kept
   }
 
-  /// True for shards of an incomplete encoding, and for those of a volume that is complete in another
-  /// directory.
-  private func isUseless(_ group: DiscoveredShards, hasIndex: Bool) throws(FileError) -> Bool {
-    if !hasIndex {
-      // The index is written last. Without it, the volume beside the shards takes precedence.
-      return try files.sizeIfExists(group.paths.path(.data)) ?? 0 > Superblock.bytes
-    }
-    guard locations.count > 1, let info = info(of: group.paths), info.dataFileBytes > 0 else { return false }
-    let needed = ShardCounts(info.shards).data
-    guard Set(groups.flatMap(\.shards)).count < needed else { return false }
-    for location in locations where location !== group.location {
-      let data = location.settings.path / group.paths.path(.data).name
-      if try files.sizeIfExists(data) == Int(info.dataFileBytes) { return true }
-    }
-    return false
-  }
-
-  private func info(of paths: VolumePaths) -> VolumeInfo? {
+  /// True for shards that cannot be read, if a volume on this server has all of their data.
+  private func isUseless(_ group: DiscoveredShards, hasIndex: Bool) -> Bool {
+    let info: VolumeInfo
     do {
-      return try VolumeInfo.load(files, from: paths.path(.info))
+      info = try group.paths.shardInfo(files) ?? VolumeInfo()
     } catch {
       // An unreadable description is no reason to remove shards.
-      return nil
+      return false
     }
+    if !hasIndex {
+      // The encoding is incomplete, since the index is written last, unless the index was lost.
+      return bytesOfSoundVolume(group.paths, in: group.location).map { $0 >= info.dataFileBytes } ?? false
+    }
+    guard Set(groups.flatMap(\.shards)).count < ShardCounts(info.shards).data else { return false }
+    return locations.contains { location in
+      location !== group.location && bytesOfSoundVolume(group.paths, in: location) == Int(info.dataFileBytes)
+    }
+  }
+
+  /// The length of the volume in a directory; nil unless the volume is open there, has records, and shows no damage.
+  private func bytesOfSoundVolume(_ shards: VolumePaths, in location: DiskLocation) -> Int? {
+    guard let volume = location.state.withLock({ $0.volumes[shards.id] }), !volume.isRemote,
+      volume.paths.name == shards.name, !volume.statistics.readOnly.contains(.damaged),
+      volume.statistics.dataBytes > Superblock.bytes
+    else { return nil }
+    return volume.statistics.dataBytes
   }
 }
 
@@ -197,7 +234,7 @@ struct ShardScan {
   /// removed.
   private static let emptyShardLifetimeSeconds: Int64 = 3600
 
-  /// The shards that are not empty, by the name of their volume. Removes old empty ones.
+  /// The shards by the name of their volume. Removes old empty ones.
   func run(now: Timestamp) throws(FileError) -> [String: DiscoveredShards] {
     var found: [String: DiscoveredShards] = [:]
     let directory = location.settings.path
@@ -205,10 +242,11 @@ struct ShardScan {
       guard let (name, shard) = Self.parse(entry.name),
         let volume = VolumePaths.parse(name: name)
       else { continue }
-      let status = try files.status(of: directory / entry.name)
-      if status.bytes == 0 {
-        let age = (now.nanoseconds - status.modified.nanoseconds) / 1_000_000_000
-        if age > Self.emptyShardLifetimeSeconds { try files.removeIfExists(directory / entry.name) }
+      // Mounting the shard reports a file that cannot be examined.
+      if let status = try? files.status(of: directory / entry.name), status.bytes == 0,
+        now.seconds - status.modified.seconds > Self.emptyShardLifetimeSeconds
+      {
+        try files.removeIfExists(directory / entry.name)
         continue
       }
       let paths = VolumePaths(

@@ -17,6 +17,7 @@ public final class ErasureStore: Sendable {
   public struct Failure: Sendable {
     /// The files, which are unchanged.
     public let paths: VolumePaths
+    public let shards: [Int]
     public let error: ErasureError
   }
 
@@ -30,6 +31,8 @@ public final class ErasureStore: Sendable {
   /// The deletions that shards have taken since their decoding began, and that the decoded volume still lacks. They need not be
   /// durable: after a restart the shards serve the volume, and are decoded again.
   let lateDeletions = LockedValue<[VolumeID: Set<NeedleID>]>([:])
+  /// The shards that the last scan of the directories found and could not mount.
+  let unmountable = LockedValue<[VolumeID: Set<Int>]>([:])
   /// The entries of a volume are in the order of their directories.
   private let table = LockedValue<[VolumeID: [MountedShards]]>([:])
 

@@ -76,7 +76,7 @@ public final class ErasureVolume: Sendable {
 
   /// True when the description has an expiry before the encoding. The expiry is counted from the encoding, so
   /// the description, which has no checksum, is damaged.
-  public var hasInvalidExpiry: Bool {
+  var hasInvalidExpiry: Bool {
     info.expiresAt > 0 && info.expiresAt < UInt64(max(encodedAt / 1_000_000_000, Self.earliestEncoding))
   }
 
@@ -85,6 +85,25 @@ public final class ErasureVolume: Sendable {
 
   /// A time before all encodings, in seconds since 1970, for descriptions that do not have theirs.
   private static let earliestEncoding: Int64 = 1_000_000_000
+
+  /// False for a volume that was empty when it was encoded, and so has an empty index.
+  var hadRecords: Bool { info.dataFileBytes != Superblock.bytes }
+
+  /// The damage that shows in the description and in the lengths of the files, and its remedy; nil if there is none.
+  public var evidentDamage: String? {
+    if hasInvalidExpiry { return "ignoring an expiry before the encoding: correct expireAtSec in the .vif" }
+    if shardIndex.rows.count == 0 && hadRecords || shardIndex.rows.hasPartialRow {
+      return "the .ecx is empty or truncated: copy the .ecx from another server"
+    }
+    do {
+      let bytes = try layout().shardBytes
+      let wrong = shards.filter { $0.bytes != bytes }.map(\.shard)
+      return wrong.isEmpty
+        ? nil : "shards \(wrong) do not have \(bytes) bytes: run ec.scrub, and rebuild the damaged shards"
+    } catch {
+      return "\(error)"
+    }
+  }
 
   /// True when shards with this encoding time may belong to the volume. If a time is unknown (0), only the
   /// checksums of needles can tell.
