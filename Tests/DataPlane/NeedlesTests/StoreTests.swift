@@ -240,7 +240,7 @@ import Testing
       ShardCase(testDescription: "an index without shards", shards: [], loads: true, keepsShards: false),
       ShardCase(
         testDescription: "shards without an index", shards: [512], hasIndex: false, loads: true,
-        keepsShards: true),
+        keepsShards: false),
     ])
   func keepsShardsUnlessVolumeIsComplete(example: ShardCase) async throws {
     let fixture = Fixture()
@@ -256,6 +256,7 @@ import Testing
     }
     store = try await fixture.open()
     #expect((store.volume(1) != nil) == example.loads)
+    _ = try await ErasureStore.open(beside: store)
     let names = try fixture.names("/a")
     #expect(names.contains("1.dat"))
     if !example.shards.isEmpty { #expect(names.contains("1.ec00") == example.keepsShards) }

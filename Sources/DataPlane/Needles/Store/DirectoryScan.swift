@@ -79,7 +79,7 @@ struct DirectoryScan {
     if let indexed = try paths.withShardIndex(files),
       try ShardComparison(shards: indexed, parts: parts).isNewer(paths)
     {
-      if try !shards.mustBeKept(info) { try shards.remove() }
+      if try !shards.mayCoverVolume(info) { try shards.removeIndexIfAlone() }
       return try isWhole(paths)
     }
     if let dataBytes, dataBytes <= Superblock.bytes, info?.shards != nil {
@@ -90,8 +90,8 @@ struct DirectoryScan {
     }
     if try shards.hasIndex() {
       if kind == .info { return false }
-      if try shards.mustBeKept(info) { return false }
-      try shards.remove()
+      if try shards.mayCoverVolume(info) { return false }
+      try shards.removeIndexIfAlone()
     }
     return try isWhole(paths)
   }
@@ -120,19 +120,18 @@ struct DirectoryScan {
   }
 }
 
-/// The shards beside a volume. They are removed only when the data file certainly has all of their data.
+/// The shards beside a volume.
 struct ShardPresence {
   let paths: VolumePaths
   let files: any FileSystem
 
   /// True when there is a shard index, beside the data or in the index directory.
   func hasIndex() throws(FileError) -> Bool {
-    for path in indexPaths(.shardIndex) where try files.exists(path) { return true }
-    return false
+    try paths.withShardIndex(files) != nil
   }
 
-  /// True when the shards have to be kept. The data file is then opened only if it is newer.
-  func mustBeKept(_ info: VolumeInfo?) throws(FileError) -> Bool {
+  /// False if the shards are missing, or all too short for the data file. Otherwise the data file is opened only if it is newer.
+  func mayCoverVolume(_ info: VolumeInfo?) throws(FileError) -> Bool {
     guard let dataBytes = try files.sizeIfExists(paths.path(.data)), dataBytes > Superblock.bytes else {
       return true
     }
@@ -149,19 +148,15 @@ struct ShardPresence {
     return shardBytes >= (dataBytes + rowBytes - 1) / rowBytes * ShardBlocks.unit
   }
 
-  /// Removes the shards, and their index first: shards without one count as incomplete.
-  func remove() throws(FileError) {
-    for path in indexPaths(.shardIndex) { try files.removeIfExists(path) }
-    for path in indexPaths(.shardJournal) { try ShardJournal.remove(files, at: path) }
-    for path in shardPaths { try files.removeIfExists(path) }
+  /// Removes an index that has no shards beside it. An index in a shared directory may belong to the shards of another disk.
+  func removeIndexIfAlone() throws(FileError) {
+    for path in shardPaths where try files.sizeIfExists(path) ?? 0 > 0 { return }
+    var beside = paths
+    beside.indexDirectory = paths.directory
+    try beside.removeShardIndex(files)
   }
 
   private var shardPaths: [FilePath] {
     (0..<ShardCounts.shardsMaximum).map { paths.shardPath($0) }
-  }
-
-  private func indexPaths(_ file: VolumeFile) -> [FilePath] {
-    let beside = paths.path(ending: file.rawValue, isIndex: false)
-    return paths.path(file) == beside ? [beside] : [beside, paths.path(file)]
   }
 }

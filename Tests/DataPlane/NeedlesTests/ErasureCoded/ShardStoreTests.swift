@@ -233,20 +233,40 @@ import Testing
     try await expectAll(store)
   }
 
-  @Test(arguments: [false, true]) func keepsShardsWithoutIndexBesideDamagedVolume(isZeroed: Bool) async throws
-  {
+  @Test(
+    "Shards are kept beside a damaged volume",
+    arguments: [
+      (soundBytes: 3000, bytes: 3000, hasIndex: false), (soundBytes: 0, bytes: nil, hasIndex: false),
+      (soundBytes: 5000, bytes: nil, hasIndex: false), (soundBytes: 8, bytes: 20 << 20, hasIndex: true),
+    ] as [(Int, Int?, Bool)])
+  func keepsShardsBesideDamagedVolume(soundBytes: Int, bytes: Int?, hasIndex: Bool) async throws {
     let server = try Server()
     let volume = try await server.fixture.create(Server.lengths)
     try await VolumeEncoder(server.fixture.parts).run(volume)
     try await volume.close()
-    try server.files.remove(server.paths(0).path(.shardIndex))
+    if !hasIndex { try server.files.remove(server.paths(0).path(.shardIndex)) }
     let data = try server.files.open(server.paths(0).path(.data), [.read, .write])
-    let bytes = try data.status().bytes
-    try data.truncate(to: isZeroed ? 0 : 3000)
-    if isZeroed { try data.truncate(to: bytes) }
+    if let bytes {
+      try data.truncate(to: soundBytes)
+      try data.truncate(to: bytes)
+    } else {
+      try data.write(ByteBuffer([UInt8](repeating: 0, count: 100)), at: soundBytes)
+    }
     let (_, store, failures) = try await server.open()
-    #expect(failures.map(\.error) == [.noIndex(7)] && store.damagedVolumes == [7])
+    #expect(failures.map(\.error) == [hasIndex ? .outdatedShards(7) : .noIndex(7)])
     #expect(try await store.inventory().flatMap(\.closed).count == 14)
+    #expect(try server.has(.shardIndex, on: 0) == hasIndex)
+  }
+
+  @Test(arguments: ["/a/c_7.idx", "/b/c_7.dat", "/b/other_7.ecx", "/a/c_7.ec03"])
+  func allocationRefusesTheIDOfFilesThatAreNotMounted(path: String) async throws {
+    let server = try Server()
+    let content = ByteBuffer([UInt8](repeating: 1, count: 32))
+    try server.files.replace(atomically: FilePath(path), with: content)
+    let (volumes, _, _) = try await server.open()
+    await #expect(throws: NeedleError.volumeExists(7)) { try await volumes.allocate(7, collection: "c") }
+    #expect(try server.fixture.content(FilePath(path)) == content)
+    try await volumes.allocate(17, collection: "c")
   }
 
   @Test(

@@ -17,10 +17,14 @@ extension ErasureStore {
     onChange: @escaping @Sendable (ShardChange) -> Void = { _ in }
   ) async throws(ErasureError) -> (store: ErasureStore, failures: [Failure]) {
     let store = ErasureStore(volumes, layout, lowPriorityPool, onChange)
-    let failures = try await volumes.parts.pool.onShards { () throws(ErasureError) in
-      try ErasureError.wrapFileErrors { () throws(FileError) in try store.scan() }.flatMap {
-        store.openAll($0)
-      }
+    let pool = volumes.parts.pool
+    let found = try await pool.onShards { () throws(ErasureError) in
+      try ErasureError.wrapFileErrors { () throws(FileError) in try store.scan() }
+    }
+    var failures: [Failure] = []
+    for groups in found {
+      let kept = await store.removeUselessShards(groups)
+      failures += try await pool.onShards { () throws(ErasureError) in store.openAll(kept) }
     }
     for location in volumes.locations { store.countShards(in: location) }
     store.remember(failures)
@@ -94,14 +98,15 @@ extension ErasureStore {
 
   /// Mounts the shards of a volume. A shard that fails does not keep the others from being mounted.
   private func openAll(_ groups: [DiscoveredShards]) -> [Failure] {
-    let kept: [DiscoveredShards]
-    do {
-      kept = try UnopenedShards(groups, locations, parts.files).cleanedUp()
-    } catch {
-      return groups.map { Failure(paths: $0.paths, shards: $0.shards, error: .file(error)) }
+    for group in groups {
+      do {
+        try group.paths.copyShardIndex(among: locations, parts.files)
+      } catch {
+        // The shards are read with the index of the other directory.
+      }
     }
     var failures: [Failure] = []
-    for group in kept {
+    for group in groups {
       do {
         try requireCurrent(group.paths)
         let entry = try entry(in: group.location, group.paths)
@@ -119,66 +124,62 @@ extension ErasureStore {
   }
 }
 
-/// The shards of a volume in all directories, before they are mounted. Shards that are certainly useless are
-/// removed, doubtful ones remain.
-private struct UnopenedShards {
-  private let groups: [DiscoveredShards]
-  private let locations: [DiskLocation]
-  private let files: any FileSystem
-
-  init(_ groups: [DiscoveredShards], _ locations: [DiskLocation], _ files: any FileSystem) {
-    (self.groups, self.locations, self.files) = (groups, locations, files)
-  }
-
-  /// Removes useless shards, and returns the others, each with an index beside it if possible.
-  func cleanedUp() throws(FileError) -> [DiscoveredShards] {
-    let owner = try groups[0].paths.ownerOfShardIndex(locations, files)
+extension ErasureStore {
+  /// Removes the shards that cannot be read, but only after a scrub has shown that a volume on this server has all of their
+  /// data. No other step of the start removes a shard that has data.
+  ///
+  /// - Parameter groups: the shards of one volume in all directories.
+  /// - Returns: the shards that remain.
+  private func removeUselessShards(_ groups: [DiscoveredShards]) async -> [DiscoveredShards] {
+    guard volumes.volume(groups[0].paths.id) != nil else { return groups }
     var kept: [DiscoveredShards] = []
     for group in groups {
-      if isUseless(group, hasIndex: owner != nil) {
-        _ = try group.paths.removeShards(files)
-        continue
-      }
       do {
-        if let owner {
-          // A copy of an invalid description would outlast the repair of the original.
-          _ = try VolumeInfo.load(files, from: owner.path(.info))
-          try group.paths.copyShardIndex(from: owner, files)
+        let volume = try await parts.pool.onShards { [self] () throws(ErasureError) in
+          try replacement(of: group, among: groups)
+        }
+        var limiter = BackgroundRateLimiter(bytesPerSecond: nil, parts.time)
+        guard let volume, try await volume.scrub(.records, &limiter).faults.count == 0 else {
+          kept.append(group)
+          continue
+        }
+        _ = try await parts.pool.onShards { [files = parts.files] () throws(ErasureError) in
+          try ErasureError.wrapFileErrors { () throws(FileError) in try group.paths.removeShards(files) }
         }
       } catch {
-        // The shards are read with the index of the other directory.
+        // Doubtful shards remain, and mounting them reports what is wrong.
+        kept.append(group)
       }
-      kept.append(group)
     }
     return kept
   }
 
-  /// True for shards that cannot be read, if a volume on this server has all of their data.
-  private func isUseless(_ group: DiscoveredShards, hasIndex: Bool) -> Bool {
-    let info: VolumeInfo
-    do {
-      info = try group.paths.shardInfo(files) ?? VolumeInfo()
-    } catch {
-      // An unreadable description is no reason to remove shards.
-      return false
+  /// The volume that makes the shards in one directory useless if it is sound; nil if the shards are of use. Blocks.
+  private func replacement(
+    of group: DiscoveredShards, among groups: [DiscoveredShards]
+  ) throws(ErasureError) -> NeedleVolume? {
+    let (paths, files) = (group.paths, parts.files)
+    let info = try withNeedles { () throws(NeedleError) in try paths.shardInfo(files) } ?? VolumeInfo()
+    if let beside = volume(of: paths, in: group.location), beside.statistics.dataBytes >= info.dataFileBytes {
+      let isIncomplete = try ErasureError.wrapFileErrors { () throws(FileError) in
+        // An encoding writes the index last.
+        if try paths.ownerOfShardIndex(locations, files) == nil { return true }
+        return try !ShardPresence(paths: paths, files: files).mayCoverVolume(info)
+      }
+      if isIncomplete { return beside }
     }
-    if !hasIndex {
-      // The encoding is incomplete, since the index is written last, unless the index was lost.
-      return bytesOfSoundVolume(group.paths, in: group.location).map { $0 >= info.dataFileBytes } ?? false
-    }
-    guard Set(groups.flatMap(\.shards)).count < ShardCounts(info.shards).data else { return false }
-    return locations.contains { location in
-      location !== group.location && bytesOfSoundVolume(group.paths, in: location) == Int(info.dataFileBytes)
-    }
+    guard Set(groups.flatMap(\.shards)).count < ShardCounts(info.shards).data else { return nil }
+    let elsewhere = locations.filter { $0 !== group.location }.compactMap { volume(of: paths, in: $0) }
+    return elsewhere.first { $0.statistics.dataBytes == info.dataFileBytes }
   }
 
-  /// The length of the volume in a directory; nil unless the volume is open there, has records, and shows no damage.
-  private func bytesOfSoundVolume(_ shards: VolumePaths, in location: DiskLocation) -> Int? {
-    guard let volume = location.state.withLock({ $0.volumes[shards.id] }), !volume.isRemote,
-      volume.paths.name == shards.name, !volume.statistics.readOnly.contains(.damaged),
-      volume.statistics.dataBytes > Superblock.bytes
+  /// The volume of some shards, if it is open in the directory, has local records, and shows no damage.
+  private func volume(of shards: VolumePaths, in location: DiskLocation) -> NeedleVolume? {
+    guard let volume = location.state.withLock({ $0.volumes[shards.id] }), volume.paths.name == shards.name,
+      !volume.isRemote, volume.statistics.dataBytes > Superblock.bytes,
+      !volume.statistics.readOnly.contains(.damaged)
     else { return nil }
-    return volume.statistics.dataBytes
+    return volume
   }
 }
 
@@ -201,7 +202,10 @@ extension VolumePaths {
 
   /// Copies index, journal and description from another directory, so that the shards are readable without
   /// it. Existing files remain.
-  fileprivate func copyShardIndex(from owner: VolumePaths, _ files: any FileSystem) throws(FileError) {
+  fileprivate func copyShardIndex(among locations: [DiskLocation], _ files: any FileSystem) throws {
+    guard let owner = try ownerOfShardIndex(locations, files) else { return }
+    // A copy of an invalid description would outlast the repair of the original.
+    _ = try VolumeInfo.load(files, from: owner.path(.info))
     var copiedFiles = [VolumeFile.info]
     // Directories may share an index directory. A copied index comes last: with it the shards are complete.
     if try !hasUsedShardIndex(files) { copiedFiles += [.shardJournal, .shardIndex] }
