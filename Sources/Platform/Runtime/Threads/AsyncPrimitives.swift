@@ -1,25 +1,3 @@
-// A debug build uses checked continuations, which report a waiter that is forgotten or resumed twice; a
-// release build saves their allocation and 100 ns.
-#if DEBUG
-  /// The continuation of a suspended task: resume it exactly once.
-  public typealias Waiter<Output> = CheckedWaiter<Output>
-#else
-  /// The continuation of a suspended task: resume it exactly once.
-  public typealias Waiter<Output> = UnsafeContinuation<Output, Never>
-#endif
-
-/// Suspends the task until the waiter passed to `body` is resumed.
-@inlinable
-@inline(__always)
-public func suspend<Output: Sendable>(_ body: (Waiter<Output>) -> Void) async -> Output {
-  #if DEBUG
-    await CheckedWaiter.suspend(body)
-  #else
-    // This variant does not switch executors before it suspends, which would cost 40 of 260 ns.
-    await _unsafeInheritExecutor_withUnsafeContinuation(body)
-  #endif
-}
-
 /// A FIFO mutex that may be held across suspension points.
 public final class AsyncMutex: Sendable {
   private struct State: ~Copyable {
