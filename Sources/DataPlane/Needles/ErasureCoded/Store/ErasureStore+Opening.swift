@@ -169,8 +169,8 @@ extension ErasureStore {
       if isIncomplete { return beside }
     }
     guard Set(groups.flatMap(\.shards)).count < ShardCounts(info.shards).data else { return nil }
-    let elsewhere = locations.filter { $0 !== group.location }.compactMap { volume(of: paths, in: $0) }
-    return elsewhere.first { $0.statistics.dataBytes == info.dataFileBytes }
+    let others = locations.filter { $0 !== group.location }.compactMap { volume(of: paths, in: $0) }
+    return others.first { $0.statistics.dataBytes == info.dataFileBytes }
   }
 
   /// The volume of some shards, if it is open in the directory, has local records, and shows no damage.
