@@ -280,6 +280,7 @@ import Testing
       VolumeStore.Configuration(locations: [DiskLocationSettings(path: "/data")]), fixture.parts)
     let (store, _) = try await ErasureStore.open(beside: volumes)
     try await store.sweepExpired()
-    #expect(store.volume(7) != nil && store.damagedVolumes == [7])
+    #expect(store.volume(7)?.evidentDamage?.hasPrefix("ignoring an expiry") == true)
+    #expect(store.damagedVolumes == [7])
   }
 }

@@ -76,9 +76,8 @@ struct DirectoryScan {
     let info = try info(of: paths)
     let shards = ShardPresence(paths: paths, files: files)
     let dataBytes = try files.sizeIfExists(paths.path(.data))
-    if let indexed = try paths.withShardIndex(files),
-      try ShardComparison(shards: indexed, parts: parts).isNewer(paths)
-    {
+    let indexed = try paths.withShardIndex(files)
+    if let indexed, try ShardComparison(shards: indexed, parts: parts).isNewer(paths) {
       if try !shards.mayCoverVolume(info) { try shards.removeIndexIfAlone() }
       return try isWhole(paths)
     }
@@ -88,7 +87,7 @@ struct DirectoryScan {
       try files.removeIfExists(paths.path(.index))
       return false
     }
-    if try shards.hasIndex() {
+    if indexed != nil {
       if kind == .info { return false }
       if try shards.mayCoverVolume(info) { return false }
       try shards.removeIndexIfAlone()
@@ -99,7 +98,7 @@ struct DirectoryScan {
   /// True when a volume has its data, locally or on remote storage. Removes a volume whose copy is
   /// incomplete.
   private func isWhole(_ paths: VolumePaths) throws(FileError) -> Bool {
-    let hasShards = try ShardPresence(paths: paths, files: files).hasIndex()
+    let hasShards = try paths.withShardIndex(files) != nil
     if try files.exists(paths.path(.incomplete)) {
       try paths.removeAll(files, keepsInfo: hasShards)
       return false
@@ -124,11 +123,6 @@ struct DirectoryScan {
 struct ShardPresence {
   let paths: VolumePaths
   let files: any FileSystem
-
-  /// True when there is a shard index, beside the data or in the index directory.
-  func hasIndex() throws(FileError) -> Bool {
-    try paths.withShardIndex(files) != nil
-  }
 
   /// False if the shards are missing, or all too short for the data file. Otherwise the data file is opened only if it is newer.
   func mayCoverVolume(_ info: VolumeInfo?) throws(FileError) -> Bool {

@@ -32,9 +32,7 @@ extension VolumeStore {
         indexDirectory: location.indexPath)
       let superblock = Superblock(version: version, placement: placement, ttl: ttl)
       let volume = try await onPool { [self] () throws(NeedleError) in
-        if try NeedleError.wrapFileErrors({ () throws(FileError) in try hasData(of: id) }) {
-          throw .volumeExists(id)
-        }
+        if try hasData(of: id) { throw .volumeExists(id) }
         return try NeedleVolume.create(paths, parts, superblock, preallocatedBytes: preallocatedBytes)
       }
       add(volume, to: location, .created)
@@ -43,17 +41,15 @@ extension VolumeStore {
 
   /// True if any directory has records, rows or shards of a volume. The master does not know a volume that could not be
   /// mounted, and may give out its ID again. A new volume would overwrite such files, or later pass for their successor. Blocks.
-  private func hasData(of id: VolumeID) throws(FileError) -> Bool {
-    for directory in Set(locations.flatMap { [$0.settings.path, $0.indexPath] }) {
-      for name in try parts.files.list(directory).map(\.name) {
-        let kind = [VolumeFile.data, .index, .shardIndex].first { VolumePaths.id(ofFile: name, $0) == id }
-        let isShard = ShardScan.parse(name).flatMap { VolumePaths.parse(name: $0.name) }?.id == id
-        guard kind != nil || isShard else { continue }
-        // A failed creation leaves files without records. A link may lead to a disk that is not mounted.
-        guard let bytes = try parts.files.sizeIfExists(directory / name),
-          bytes <= (kind == .data ? Superblock.bytes : 0)
-        else { return true }
+  private func hasData(of id: VolumeID) throws(NeedleError) -> Bool {
+    for path in try listFiles() {
+      let kind = [VolumeFile.data, .index, .shardIndex].first { VolumePaths.id(ofFile: path.name, $0) == id }
+      let isShard = ShardScan.parse(path.name).flatMap { VolumePaths.parse(name: $0.name) }?.id == id
+      guard kind != nil || isShard else { continue }
+      let bytes = try NeedleError.wrapFileErrors { () throws(FileError) in try parts.files.sizeIfExists(path)
       }
+      // A failed creation leaves files without records. A link may lead to a disk that is not mounted.
+      guard let bytes, bytes <= (kind == .data ? Superblock.bytes : 0) else { return true }
     }
     return false
   }

@@ -255,19 +255,28 @@ extension VolumeStore {
 
   /// Volumes with an index, except those whose copy from another server is incomplete.
   private func volumesOnDisk() async throws(NeedleError) -> Set<VolumeID> {
-    let files = parts.files
-    let directories = Set(locations.flatMap { [$0.settings.path, $0.indexPath] })
-    return try await onPool { () throws(NeedleError) in
-      try NeedleError.wrapFileErrors { () throws(FileError) in
-        var (complete, incomplete): (Set<VolumeID>, Set<VolumeID>) = ([], [])
-        for directory in directories {
-          for entry in try files.list(directory) {
-            if let id = VolumePaths.id(ofFile: entry.name, .index) { complete.insert(id) }
-            if let id = VolumePaths.id(ofFile: entry.name, .incomplete) { incomplete.insert(id) }
-          }
-        }
-        return complete.subtracting(incomplete)
+    let paths = try await onPool { [self] () throws(NeedleError) in try listFiles() }
+    return Self.volumes(with: .index, among: paths).subtracting(Self.volumes(with: .incomplete, among: paths))
+  }
+
+  /// The volumes that have a file of one of these kinds, whether they are open or not.
+  public func volumes(with kinds: [VolumeFile]) async throws(NeedleError) -> Set<VolumeID> {
+    let paths = try await onPool { [self] () throws(NeedleError) in try listFiles() }
+    return Set(kinds.flatMap { Self.volumes(with: $0, among: paths) })
+  }
+
+  private static func volumes(with kind: VolumeFile, among paths: [FilePath]) -> Set<VolumeID> {
+    Set(paths.compactMap { VolumePaths.id(ofFile: $0.name, kind) })
+  }
+
+  /// The files in all directories for data and for indexes. Blocks.
+  func listFiles() throws(NeedleError) -> [FilePath] {
+    try NeedleError.wrapFileErrors { () throws(FileError) in
+      var paths: [FilePath] = []
+      for directory in Set(locations.flatMap { [$0.settings.path, $0.indexPath] }) {
+        paths += try parts.files.list(directory).map { directory / $0.name }
       }
+      return paths
     }
   }
 

@@ -70,7 +70,7 @@ public struct VolumePaths: Hashable, Sendable {
   }
 
   /// The ID in the name of a file; nil unless the file is of this kind.
-  public static func id(ofFile name: String, _ kind: VolumeFile) -> VolumeID? {
+  static func id(ofFile name: String, _ kind: VolumeFile) -> VolumeID? {
     name.hasSuffix(kind.rawValue) ? parse(name: name.dropLast(kind.rawValue.count))?.id : nil
   }
 

@@ -110,7 +110,7 @@ public final class VolumeServer: Sendable {
 extension VolumeServer {
   /// Mounts volumes that were added to the directories since the start.
   public func discoverVolumes() async throws(NeedleError) {
-    for id in try await volumes(with: [.index]).sorted() where store.volume(id) == nil {
+    for id in try await store.volumes(with: [.index]).sorted() where store.volume(id) == nil {
       do {
         try await store.mount(id)
         logger.info("mounted new volume", ["volume": .describing(id)])
@@ -139,7 +139,7 @@ extension VolumeServer {
       try await shards.forgetResolvedFailures()
       let failed = unmounted.withLock { $0 }
       if failed.isEmpty { return }
-      let present = try await volumes(with: [.index, .data, .info])
+      let present = try await store.volumes(with: [.index, .data, .info])
       let resolved = failed.filter { isMounted($0) || !present.contains($0) }
       unmounted.withLock { $0.subtract(resolved) }
     } catch {
@@ -181,7 +181,7 @@ extension VolumeServer {
     }
     logDamagedShards()
     let failed = store.failures.map(\.paths.id)
-    let withoutData = try await volumes(with: [.index]).subtracting(failed).filter { !isMounted($0) }
+    let withoutData = try await store.volumes(with: [.index]).subtracting(failed).filter { !isMounted($0) }
     unmounted.withLock { $0 = withoutData.union(failed) }
     for id in withoutData.sorted() {
       logger.error(
@@ -203,26 +203,6 @@ extension VolumeServer {
           ),
         ])
     }
-  }
-
-  /// The volumes that have a file of one of these kinds.
-  private func volumes(with kinds: [VolumeFile]) async throws(NeedleError) -> Set<VolumeID> {
-    let (files, paths) = (
-      store.parts.files, Set(store.locations.flatMap { [$0.settings.path, $0.indexPath] })
-    )
-    return try await store.parts.pool.perform(
-      whenFull: .wait, refusal: { NeedleError.notRun($0) },
-      { () throws(NeedleError) in
-        try NeedleError.wrapFileErrors { () throws(FileError) in
-          var ids: Set<VolumeID> = []
-          for path in paths {
-            for entry in try files.list(path) {
-              ids.formUnion(kinds.compactMap { VolumePaths.id(ofFile: entry.name, $0) })
-            }
-          }
-          return ids
-        }
-      })
   }
 }
 

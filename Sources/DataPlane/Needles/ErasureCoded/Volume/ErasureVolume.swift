@@ -76,7 +76,7 @@ public final class ErasureVolume: Sendable {
 
   /// True when the description has an expiry before the encoding. The expiry is counted from the encoding, so
   /// the description, which has no checksum, is damaged.
-  var hasInvalidExpiry: Bool {
+  private var hasInvalidExpiry: Bool {
     info.expiresAt > 0 && info.expiresAt < UInt64(max(encodedAt / 1_000_000_000, Self.earliestEncoding))
   }
 
