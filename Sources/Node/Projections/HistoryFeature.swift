@@ -97,10 +97,7 @@ package struct HistoryFeature: NodeFeature {
   private static func prepareTrim(of topic: TopicName, _ open: OpenProjections, _ scope: FeatureScope)
     async throws -> (any HistoryDependent)?
   {
-    // No feature opens this domain before a volume server reports.
-    if topic.text == VolumesDomain.topicText {
-      _ = try await open.open(try VolumesDomain(), isShared: true)
-    }
+    if topic.text == VolumesDomain.topicText { try await open.openVolumeMap() }
     let isFiles = topic.text == NamespaceDomain.topicText
     let isCopied =
       topic.text == TopologyDomain.topicText

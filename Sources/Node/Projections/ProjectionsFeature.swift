@@ -56,21 +56,15 @@ package struct ProjectionsFeature: NodeFeature {
     guard scope.isServing else { return projections }
     // A rebuild may take long, and must not delay the health reports.
     scope.every(Self.maintenanceInterval, "read-models", on: loop) { try await projections.maintain() }
-    scope.every(Self.maintenanceInterval, "volume-map") { try await openVolumeMap(in: projections) }
+    // The nodes that take no reports need current tables too. The job ends once the map is open.
+    scope.every(Self.maintenanceInterval, "volume-map") {
+      if try await projections.openVolumeMap() { throw CancellationError() }
+    }
     if appends != nil {
       scope.every(Self.maintenanceInterval, "silent-writers") { try await engine.endSilentWriters() }
     }
     scope.reportHealth { projections.health }
     return projections
-  }
-
-  /// A periodic job that opens the map once its topic exists, so that the nodes which take no reports have current tables too.
-  private func openVolumeMap(in projections: OpenProjections) async throws {
-    let domain = try VolumesDomain()
-    guard projections.canOpen(domain) else { return }
-    _ = try await projections.open(domain, isShared: true)
-    // This ends the job.
-    throw CancellationError()
   }
 
   private func openEngine(beside log: EventLog, on loop: EventLoop, _ scope: FeatureScope) async throws
@@ -102,6 +96,18 @@ package struct ProjectionsFeature: NodeFeature {
       }
     }
     return engine
+  }
+}
+
+extension OpenProjections {
+  /// Opens the volume map of a serving node, and returns false if the node has no map yet. The map belongs to no feature, because
+  /// the first report of a volume server creates its topic. So all work that needs the map calls this method first.
+  @discardableResult
+  package func openVolumeMap() async throws -> Bool {
+    let domain = try VolumesDomain()
+    guard canOpen(domain) else { return false }
+    _ = try await open(domain, isShared: true)
+    return true
   }
 }
 

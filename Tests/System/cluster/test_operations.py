@@ -87,6 +87,17 @@ def test_a_command_finds_the_running_node_by_its_settings_too(cluster):
         assert "poll.results" in node.run("replay", "--verify", "--projection=poll", *node.arguments()).stdout
 
 
+def test_a_follower_lists_the_volume_map_at_once_after_the_first_report(cluster):
+    (follower,) = cluster.followers()
+    headers = {"Authorization": "Bearer " + follower.run("access", "add", "reporter", "--right=manage").stdout.strip()}
+    shards = {"volume": 1, "collection": "", "disk": "", "directory": "/a", "origin": "received", "source": "two"}
+    shards |= {"data_shards": 10, "parity_shards": 4, "cut_at_ns": 1, "shards": [0], "unmounted_shards": []}
+    report = {"server": "one", "shards": [shards]}
+    assert send(follower.admin_port, "POST", f"{PREFIX}/volume-reports", None, report, headers).status == 200
+    listed = send(follower.admin_port, "GET", f"{PREFIX}/shards", headers=headers)
+    assert listed.status == 200 and [item["server"] for item in listed.json["items"]] == ["one"], listed.json
+
+
 def test_a_request_passes_one_barrier(cluster):
     def barriers(method, body=None):
         request = urllib.request.Request(f"http://{leader.dav}/counted", body, credentials(leader), method=method)

@@ -2,6 +2,8 @@ package import AdminGateway
 import CommandLine
 import Database
 import HTTP
+import Lifecycle
+import Node
 import Projections
 import Volumes
 
@@ -154,8 +156,7 @@ package enum VolumeOperations {
     if let servers = call.node.volumeServers {
       return await servers.items(of: listVolumes.route, volume: request.volume, call)
     }
-    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedVolume] in
-      let map = VolumeMapQueries(tables)
+    let found = try await readMap(call) { map throws(DatabaseError) -> [MappedVolume] in
       if let volume = request.volume { return try await map.copies(of: VolumeNumber(rawValue: volume)) }
       if let server = request.server { return try await map.volumes(of: server) }
       return try await map.volumes()
@@ -167,13 +168,21 @@ package enum VolumeOperations {
     if let servers = call.node.volumeServers {
       return await servers.items(of: listShards.route, volume: request.volume, call)
     }
-    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedShards] in
-      let map = VolumeMapQueries(tables)
+    let found = try await readMap(call) { map throws(DatabaseError) -> [MappedShards] in
       if let volume = request.volume { return try await map.shards(of: VolumeNumber(rawValue: volume)) }
       if let server = request.server { return try await map.shards(of: server) }
       return try await map.shards()
     }
     return found.map(Shards.init)
+  }
+
+  private static func readMap<Output: Sendable>(
+    _ call: NodeCall, _ query: @escaping @Sendable (VolumeMapQueries) async throws(DatabaseError) -> Output
+  ) async throws -> Output {
+    try await call.node.serving?.started(ProjectionsFeature.self)?.openVolumeMap()
+    return try await map().read(call) { tables throws(DatabaseError) in
+      try await query(VolumeMapQueries(tables))
+    }
   }
 
   private static func key(_ server: String, _ volume: UInt32, _ directory: String) -> String {
