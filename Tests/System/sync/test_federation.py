@@ -19,7 +19,7 @@ from websockets.asyncio.server import serve
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 
 from ..clients.sync_client_peer import Connection, User, ask, change, compressed, dek, url64
-from ..harness import free_port
+from ..harness import PATIENCE, free_port
 from ..harness.certificates import Authority
 from .server import eventually
 from .sync_node import STORES, SyncNode, generate_key
@@ -188,7 +188,7 @@ class Home:
     def __init__(self, entry):
         self.id, key = entry.split("=", 1)
         self.key = ed25519.Ed25519PublicKey.from_public_bytes(base64.urlsafe_b64decode(key + "=" * (-len(key) % 4)))
-        self.calls, self.sockets, self.refused = [], [], 0
+        self.calls, self.subscriber, self.refused = [], None, 0
 
     def check(self, connection, request):
         host, parameters = request.headers["Host"], request.headers["Signature-Input"].removeprefix("sig=")
@@ -201,12 +201,13 @@ class Home:
             return connection.respond(http.HTTPStatus.UNAUTHORIZED, "")
 
     async def serve(self, socket):
-        self.sockets.append(socket)
         async for data in socket:
             frame = cbor2.loads(data)
             if frame["type"] != 0:
                 continue
             self.calls.append((frame["method"], frame["id"], frame["params"]))
+            if frame["method"] == "subscribe":
+                self.subscriber = socket
             if frame["method"] == "push" and [call[0] for call in self.calls].count("push") == 1:
                 await socket.close(1011)
                 return
@@ -236,6 +237,22 @@ class Home:
         return {"push": {"ok": True, "cursor": 901}, "pull": {"_chunks": 3}, "fed.invitation": {"ok": True}}[frame["method"]]
 
 
+async def protects_the_pulls_of_a_betterbase_client(client, home, space, ucan):
+    async def heard_of(cursor):
+        notice = {"space": space, "prev": cursor - 1, "cursor": cursor, "key_generation": 3, "records": []}
+        await home.subscriber.send(cbor2.dumps({"type": 2, "method": "sync", "params": notice}))
+        return (await asyncio.wait_for(client.hear("sync"), PATIENCE))["cursor"]
+
+    spaces, last = [{"id": space, "since": 0, "ucan": ucan}], 2**63 - 1
+    # The server recognizes the client by this form of an ID.
+    await client.send({"type": 0, "id": "rpc-1-mjk2p0x1", "method": "pull", "params": {"spaces": []}})
+    await client.call("subscribe", spaces=spaces)
+    assert await heard_of(last) == last
+    await client.call("pull", spaces=spaces)
+    assert await heard_of(241) == 242, "the client ignores the cursor that its pull has reached"
+    await client.socket.close()
+
+
 async def test_a_space_with_another_home(folder, provider, alice, bob):
     """R23 to R25, R51, R52, R65, R66, R69, R70, M1 to M8: a space of another server is used by way of this one."""
     node, root, space = SyncNode(folder, provider), User(provider.url, "root"), str(uuid.uuid4())
@@ -253,7 +270,7 @@ async def test_a_space_with_another_home(folder, provider, alice, bob):
             there.calls
         )
         notice = {"space": space, "prev": 42, "cursor": 43, "key_generation": 3, "records": []}
-        await there.sockets[0].send(cbor2.dumps({"type": 2, "method": "sync", "params": notice}))
+        await there.subscriber.send(cbor2.dumps({"type": 2, "method": "sync", "params": notice}))
         assert await a.hear("sync") == notice
         pushed = await a.call("push", space=space, ucan=ucan, changes=[change(0, b"x", dek=dek(3))])
         assert pushed == {"ok": True, "cursor": 901}, pushed
@@ -273,6 +290,7 @@ async def test_a_space_with_another_home(folder, provider, alice, bob):
         assert refused[0] == "bad_request" and len(there.calls) == calls, refused
         refused = await a.call("membership.list", space=space, ucan=ucan)
         assert refused[0] == "bad_request", refused
+        await protects_the_pulls_of_a_betterbase_client(await Connection.open(node.port, alice.token()), there, space, ucan)
         assert there.refused == 0
         server.close()
         await server.wait_closed()

@@ -28,6 +28,18 @@ async def test_notes_reach_the_other_device(world):
     await phone.has("milk", "bread")
 
 
+async def test_devices_that_write_while_the_others_pull_miss_no_note(world):
+    world.start()
+    devices = await world.household(*["anna"] * 4)
+    for turn in range(100):
+        texts = [f"note {turn} of device {number}" for number in range(len(devices))]
+        for device, text in zip(devices, texts):
+            device.write(text)
+            await asyncio.sleep(0)
+        for device in devices:
+            await device.has(*texts)
+
+
 @pytest.mark.basic
 async def test_people_log_in_with_trial_accounts_and_share_a_note(world):
     server = world.server

@@ -76,12 +76,10 @@ struct ClientWorkarounds {
 
   // MARK: Subscriptions and pulls
 
-  func subscribeBegan() { state.hasSubscribed = true }
-
-  /// The client will pull next, so this counts as the first of its pulls.
-  func subscribed(to space: SpaceID, at cursor: SpaceCursor) {
-    pullBegan(space, since: cursor, upTo: cursor)
-    pullEnded(space, records: 0)
+  /// The client will pull next, so a subscription counts as the first of its pulls. It ends with `pullEnded`.
+  func subscribeBegan() {
+    state.hasSubscribed = true
+    pullBegan()
   }
 
   /// The changes that a pull has to repeat.
@@ -91,11 +89,15 @@ struct ClientWorkarounds {
     return shared.missedChanges.withLock { $0.repetition(for: key, since: since, appStarts: appStarts) }
   }
 
-  func pullBegan(_ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor) {
-    if state.isBetterbaseClient { state.pulls.began(space, since: since, upTo: cursor, now: loop.now) }
+  func pullBegan() { if state.isBetterbaseClient { state.pulls.began(at: loop.now) } }
+
+  func pullSends(_ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor) {
+    if state.isBetterbaseClient { state.pulls.sends(space, since: since, upTo: cursor) }
   }
 
-  func pullEnded(_ space: SpaceID, records: Int) { state.pulls.ended(space, records: records, now: loop.now) }
+  func pullEnded(records: Int) {
+    if state.isBetterbaseClient { state.pulls.ended(records: records, at: loop.now) }
+  }
 
   /// The message for this client; nil for none.
   func message(for broadcast: Broadcast) -> PreparedMessage? {
@@ -104,7 +106,7 @@ struct ClientWorkarounds {
       state.keyChanges[broadcast.space]?.postponed = broadcast
       return nil
     }
-    guard shared.uses(.collectionPulls) else { return broadcast.message }
+    guard state.isBetterbaseClient, shared.uses(.collectionPulls) else { return broadcast.message }
     return state.pulls.message(for: broadcast, at: cursor, now: loop.now)
   }
 
@@ -133,8 +135,8 @@ struct ClientWorkarounds {
 
   func keyChangeEnded(of space: SpaceID) {
     // It does not follow the last one that the client has, so the client pulls.
-    if let last = state.keyChanges.removeValue(forKey: space)?.postponed {
-      connection.socket.offer(last.message)
+    if let last = state.keyChanges.removeValue(forKey: space)?.postponed, let message = message(for: last) {
+      connection.socket.offer(message)
     }
   }
 }

@@ -5,10 +5,12 @@ import WebSocket
 
 /// Protects clients of betterbase-sync from losing changes while they pull.
 ///
-/// These clients pull a space once for each of their collections, and each collection has a cursor. But they compare a notification
+/// These clients pull all spaces once for each of their collections, and each collection has a cursor. But they compare a notification
 /// with the highest of the cursors only, and then move all of them on. A change that comes between two of these pulls would be lost
-/// in the other collection. So until the pulls are over, changes are announced without records and with a cursor that the client
-/// cannot have yet. Then it pulls all collections again.
+/// in the other collection. So until the round of pulls is over, changes are announced without records and with a cursor that the
+/// client cannot have yet. Each announcement makes the client pull all collections again.
+///
+/// Invariant: a change goes unannounced only between an announcement and the next pull, before that pull has read anything.
 struct CollectionPulls {
   /// Time after a pull in which the client pulls its next collection: for its connection, and to decrypt each record.
   static let pause = Duration.seconds(2)
@@ -16,47 +18,50 @@ struct CollectionPulls {
   /// The client may complete a change of keys before it applies the records of a pull.
   static let keyChange = Duration.seconds(30)
 
-  struct Round {
-    /// The lowest cursor that the client pulled from.
-    var since: SpaceCursor
+  /// The changes of a space that pulls have sent.
+  struct Changes: Equatable {
+    /// The lowest cursor that the client pulled from in the last round; nil if that round left the space out.
+    var since: SpaceCursor?
     /// The highest cursor that the client was sent.
     var cursor: SpaceCursor
-    var end: MonotonicInstant
-    /// Set when the client was told to pull, until it does.
-    var isAnnounced = false
   }
 
-  private var rounds: [SpaceID: Round] = [:]
+  private var roundEnd = MonotonicInstant(nanoseconds: 0)
+  private var sent: [SpaceID: Changes] = [:]
+  /// The spaces that were announced since the last pull began.
+  private var announced: Set<SpaceID> = []
 
-  mutating func began(
-    _ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor, now: MonotonicInstant
-  ) {
-    var round = Round(since: since, cursor: cursor, end: .never)
-    if let last = rounds[space] {
-      round.cursor = max(cursor, last.cursor)
-      if now < last.end { round.since = min(since, last.since) }
-    }
-    rounds[space] = round
+  /// Call this before the pull reads any space.
+  mutating func began(at now: MonotonicInstant) {
+    if now >= roundEnd { sent = sent.mapValues { Changes(since: nil, cursor: $0.cursor) } }
+    (roundEnd, announced) = (.never, [])
   }
 
-  mutating func ended(_ space: SpaceID, records: Int, now: MonotonicInstant) {
-    rounds[space]?.end = now.advanced(by: Self.pause + Self.pausePerRecord * records)
+  mutating func sends(_ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor) {
+    let earlier = sent[space]
+    sent[space] = Changes(
+      since: min(since, earlier?.since ?? since), cursor: max(cursor, earlier?.cursor ?? 0))
   }
 
-  /// The pulls whose records the client has perhaps not applied yet.
-  func unapplied(at now: MonotonicInstant) -> [SpaceID: Round] {
-    rounds.filter { now < $0.value.end || now.since($0.value.end) < Self.keyChange }
+  mutating func ended(records: Int, at now: MonotonicInstant) {
+    roundEnd = now.advanced(by: Self.pause + Self.pausePerRecord * records)
+  }
+
+  /// The changes that the client has perhaps not applied yet.
+  func unapplied(at now: MonotonicInstant) -> [SpaceID: Changes] {
+    now < roundEnd || now.since(roundEnd) < Self.keyChange ? sent : [:]
   }
 
   /// The message for a change of records; nil if the client will pull it anyway.
   mutating func message(for broadcast: Broadcast, at cursor: SpaceCursor, now: MonotonicInstant)
     -> PreparedMessage?
   {
-    guard let round = rounds[broadcast.space] else { return broadcast.message }
-    if now >= round.end { return broadcast.message }
-    if round.isAnnounced { return nil }
-    rounds[broadcast.space]?.isAnnounced = true
-    let unknown = SpaceCursor(max(cursor.value, round.cursor.value) + 1)
+    let highest = sent[broadcast.space]?.cursor ?? 0
+    // The client would ignore a notification that a pull has overtaken, although only some collections may have the change.
+    if now >= roundEnd && cursor > highest { return broadcast.message }
+    guard announced.insert(broadcast.space).inserted else { return nil }
+    // The home server of a space may name any cursor.
+    let unknown = SpaceCursor(min(max(cursor, highest).value, .max - 1) + 1)
     return PreparedMessage(
       .binary(.notification(RecordsNotification(missedIn: broadcast.space, upTo: unknown))))
   }

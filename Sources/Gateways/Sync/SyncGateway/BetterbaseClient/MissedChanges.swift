@@ -92,8 +92,8 @@ extension ClientWorkarounds {
   /// Notes the pulls whose records the client has perhaps not applied yet.
   func noteInterruptedPulls() {
     for (space, pull) in state.pulls.unapplied(at: loop.now) {
-      guard let key = missedChangesKey(space) else { return }
-      shared.missedChanges.withLock { $0.interrupted(since: pull.since, upTo: pull.cursor, key) }
+      guard let since = pull.since, let key = missedChangesKey(space) else { continue }
+      shared.missedChanges.withLock { $0.interrupted(since: since, upTo: pull.cursor, key) }
     }
   }
 }

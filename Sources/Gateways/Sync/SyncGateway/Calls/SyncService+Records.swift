@@ -112,6 +112,8 @@ extension SyncService {
     _ call: PullCall, _ connection: SyncConnection, _ chunks: inout ChunkWriter
   ) async throws(RPCError) -> PullResult {
     try call.check()
+    connection.workarounds.pullBegan()
+    defer { connection.workarounds.pullEnded(records: Int(chunks.count)) }
     var granted: Set<SpaceID> = []
     for entry in call.spaces where !granted.contains(named: entry.id) {
       let space: SpaceID
@@ -190,10 +192,7 @@ extension SyncService {
       space, since: since, repeating: connection.workarounds.repetition(of: space, since: since), in: spaces,
       on: connection.loop, frames: chunks.recordFrames(in: name))
     let pages = cursor.begin(knowing: known)
-    defer {
-      pages.end()
-      connection.workarounds.pullEnded(space, records: Int(chunks.count))
-    }
+    defer { pages.end() }
     var commit: PullCommit?
     while let page = await pages.receive() {
       switch page {
@@ -208,7 +207,7 @@ extension SyncService {
         if let epoch = state.rewrapEpoch, completesRewrap(state) {
           begin.rewrapEpoch = Int32(clamping: epoch)
         }
-        connection.workarounds.pullBegan(space, since: since, upTo: state.cursor)
+        connection.workarounds.pullSends(space, since: since, upTo: state.cursor)
         try await chunks.send(begin)
         var end = PullCommit()
         (end.space, end.previous, end.cursor) = (name, since, state.cursor)

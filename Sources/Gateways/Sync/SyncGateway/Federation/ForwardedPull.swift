@@ -16,6 +16,7 @@ final class ForwardedPull: @unchecked Sendable {
   private let space: SpaceID
   private let entry: PullCall.Space
   private let callID: String
+  private let workarounds: ClientWorkarounds
   private let memory: MemoryBudget.Reservation
   private let changed: AsyncCondition
   /// The waiting frames: the oldest are in `leaving`, in reverse order.
@@ -27,7 +28,7 @@ final class ForwardedPull: @unchecked Sendable {
   private(set) var failure: RPCError?
 
   init(of space: SpaceID, _ entry: PullCall.Space, call id: String, on connection: SyncConnection) {
-    (self.space, self.entry, callID) = (space, entry, id)
+    (self.space, self.entry, callID, workarounds) = (space, entry, id, connection.workarounds)
     memory = MemoryBudget.Reservation(connection.hub.sendBudget, user: connection.responseMemory?.user)
     changed = AsyncCondition(connection.loop)
   }
@@ -75,6 +76,9 @@ final class ForwardedPull: @unchecked Sendable {
       throw .invalidChunk("\(Chunk.name) names a space other than \(space)")
     }
     chunk[keyPath: spaceField] = entry.id
+    if let begin = chunk as? PullBegin {
+      workarounds.pullSends(space, since: entry.since, upTo: begin.cursor)
+    }
     return .chunk(id: callID, chunk)
   }
 
