@@ -46,7 +46,7 @@ async def test_a_change_between_the_pulls_of_two_collections_arrives(world):
     pull = laptop.pause("between two pulls")
     laptop.enqueue(laptop.sync)
     await pull.reached()
-    # The server queues notifications and responses separately, so the response to the next pull may come first.
+    # The laptop handles the notification only after the response to its next pull.
     overtaken = []
     laptop.link.on_notification = lambda *notification: overtaken.append(notification)
     phone.write("in between")
