@@ -141,7 +141,8 @@ class Connection:
 
     async def receive(self):
         while True:
-            data = await asyncio.wait_for(self.socket.recv(), 120)
+            async with asyncio.timeout(120):
+                data = await self.socket.recv()
             if data != b"\xf6":
                 return cbor2.loads(data)
 

@@ -108,7 +108,9 @@ class Link:
         """Returns when everything has arrived that the server had sent before."""
         for connection in list(self.connections):
             try:
-                await asyncio.wait_for(await connection.socket.ping(), PATIENCE)
+                # In Python 3.11, `wait_for` would ignore a cancellation that comes together with the pong.
+                async with asyncio.timeout(PATIENCE):
+                    await (await connection.socket.ping())
             except ConnectionClosed:
                 await eventually("the end of a connection", lambda ended=connection: ended not in self.connections)
 
