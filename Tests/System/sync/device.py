@@ -22,8 +22,6 @@ COLLECTIONS = ("notes", "spaces")
 RECORDS_PER_PUSH = 50
 DAY = 86_400
 KEY_LIFETIME, UCAN_LIFETIME, TOKEN_MARGIN = 30 * DAY, 3650 * DAY, 60
-# For so long after a pull, the server expects the pull of the next collection.
-PULL_PAUSE_SECONDS = 2
 
 # A failed test shows these messages.
 log = logging.getLogger(__name__)
@@ -74,7 +72,7 @@ class Device:
         self.logouts_before = self.logouts
         self.link = Link(self.server, self.token, self.spawn, self.opened, self.notified, self.port)
         self.jobs, self.is_working, self.is_starting, self.is_open = collections.deque(), False, True, True
-        self.subscriptions, self.last_pull = set(), 0
+        self.subscriptions = set()
         await self.link.open()
         self.is_starting = False
         self.enqueue(self.sync)
@@ -209,7 +207,7 @@ class Device:
             record.cursor, record.is_sent = result["cursor"], record.value == value
 
     async def pull_all(self):
-        self.last_pull, known = self.server.clock.now(), set(self.spaces)
+        known = set(self.spaces)
         for collection in COLLECTIONS:
             await self.pull(collection)
             await self.reach("between two pulls")
@@ -246,14 +244,11 @@ class Device:
 
     def apply_notification(self, notification):
         space = notification["space"]
-        lowest, highest = min(self.cursors[space].values()), max(self.cursors[space].values())
+        highest = max(self.cursors[space].values())
         if notification["cursor"] <= highest:
             return
-        # The server protects a collection that is behind only on the connection that pulled, and only for a moment. Beyond
-        # that, betterbase's client loses changes. This one does not, or a busy machine would make scenarios fail.
-        is_protected = len(self.link.connections) == 1 and self.server.clock.now() < self.last_pull + PULL_PAUSE_SECONDS
         readable = self.decrypt(space, notification["records"])
-        if notification["prev"] != (highest if is_protected else lowest) or len(readable) < len(notification["records"]):
+        if notification["prev"] != highest or len(readable) < len(notification["records"]):
             return self.enqueue(self.pull_all)
         self.merge(space, readable, COLLECTIONS)
         self.cursors[space] = dict.fromkeys(COLLECTIONS, notification["cursor"])

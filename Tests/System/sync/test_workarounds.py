@@ -39,23 +39,22 @@ async def test_two_devices_that_change_a_note_at_once_agree_on_it(world):
 
 @fails_without("collection_pulls")
 async def test_a_change_between_the_pulls_of_two_collections_arrives(world):
-    # The server allows two seconds between the pulls, which become more than a minute.
-    world.clock.control(speed=0.03)
+    world.clock.control(is_prompt=True)
     world.start()
     phone, laptop = await world.household("anna", "anna")
     pull = laptop.pause("between two pulls")
     laptop.enqueue(laptop.sync)
     await pull.reached()
-    # The laptop handles the notification only after the response to its next pull.
-    overtaken = []
-    laptop.link.on_notification = lambda *notification: overtaken.append(notification)
+    # The laptop misses a notification, so only its second collection gets beyond the change.
+    missed = []
+    laptop.link.on_notification = lambda *notification: missed.append(notification)
     phone.write("in between")
-    await eventually("the notification", lambda: overtaken)
+    await eventually("the notification", lambda: missed)
     pull.end.set()
     await laptop.idle()
     laptop.link.on_notification = laptop.notified
-    laptop.notified(*overtaken[0])
-    await laptop.idle()
+    # The first collection stays behind however much time passes.
+    world.clock.advance(40)
     phone.write("afterwards")
     await laptop.has("afterwards")
     async with world.outcome():

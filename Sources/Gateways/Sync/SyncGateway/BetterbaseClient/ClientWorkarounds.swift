@@ -16,7 +16,8 @@ struct ClientWorkarounds {
     var session: Int?
     /// False while an app starts: it pulls before it subscribes. When it connects again, it subscribes first.
     var hasSubscribed = false
-    var pulls = CollectionPulls()
+    var collectionPulls = CollectionPulls()
+    var recentPulls = RecentPulls()
     /// Records whose push was refused, and will be repeated.
     var refusedRecords: Set<UUID> = []
     /// Spaces whose key the client is changing.
@@ -76,11 +77,7 @@ struct ClientWorkarounds {
 
   // MARK: Subscriptions and pulls
 
-  /// The client will pull next, so a subscription counts as the first of its pulls. It ends with `pullEnded`.
-  func subscribeBegan() {
-    state.hasSubscribed = true
-    pullBegan()
-  }
+  func subscribeBegan() { state.hasSubscribed = true }
 
   /// The changes that a pull has to repeat.
   func repetition(of space: SpaceID, since: SpaceCursor) -> MissedChanges.Repetition {
@@ -89,25 +86,27 @@ struct ClientWorkarounds {
     return shared.missedChanges.withLock { $0.repetition(for: key, since: since, appStarts: appStarts) }
   }
 
-  func pullBegan() { if state.isBetterbaseClient { state.pulls.began(at: loop.now) } }
+  func pullBegan() {
+    state.collectionPulls.began()
+    state.recentPulls.began(at: loop.now)
+  }
 
   func pullSends(_ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor) {
-    if state.isBetterbaseClient { state.pulls.sends(space, since: since, upTo: cursor) }
+    if state.isBetterbaseClient { state.recentPulls.sends(space, since: since, upTo: cursor) }
   }
 
-  func pullEnded(records: Int) {
-    if state.isBetterbaseClient { state.pulls.ended(records: records, at: loop.now) }
-  }
+  func pullEnded(records: Int) { state.recentPulls.ended(records: records, at: loop.now) }
 
   /// The message for this client; nil for none.
   func message(for broadcast: Broadcast) -> PreparedMessage? {
-    guard let cursor = broadcast.cursor else { return broadcast.message }
+    guard broadcast.changesRecords else { return broadcast.message }
     if state.keyChanges[broadcast.space] != nil {
       state.keyChanges[broadcast.space]?.postponed = broadcast
       return nil
     }
     guard state.isBetterbaseClient, shared.uses(.collectionPulls) else { return broadcast.message }
-    return state.pulls.message(for: broadcast, at: cursor, now: loop.now)
+    let announcement = state.collectionPulls.announcement(of: broadcast.space)
+    return announcement.map { PreparedMessage(.binary(.notification($0))) }
   }
 
   // MARK: Changes of keys
@@ -134,7 +133,7 @@ struct ClientWorkarounds {
   }
 
   func keyChangeEnded(of space: SpaceID) {
-    // It does not follow the last one that the client has, so the client pulls.
+    // If earlier notifications were postponed too, the client sees a gap and pulls.
     if let last = state.keyChanges.removeValue(forKey: space)?.postponed, let message = message(for: last) {
       connection.socket.offer(message)
     }

@@ -50,9 +50,7 @@ struct MissedChanges {
   /// Notes a pull of the changes after `since` up to `cursor`.
   mutating func interrupted(since: SpaceCursor, upTo cursor: SpaceCursor, _ key: Key) {
     guard since < cursor else { return }
-    let known = interruptedPulls[key] ?? since..<cursor
-    let pull = min(since, known.lowerBound)..<max(cursor, known.upperBound)
-    Self.set(pull, for: key, in: &interruptedPulls)
+    Self.set((since..<cursor).extended(by: interruptedPulls[key]), for: key, in: &interruptedPulls)
     revision += 1
   }
 
@@ -68,6 +66,35 @@ struct MissedChanges {
   private static func set<Value>(_ value: Value, for key: Key, in table: inout [Key: Value]) {
     if table.count >= spacesMaximum, table[key] == nil { table.remove(at: table.startIndex) }
     table[key] = value
+  }
+}
+
+/// The changes that the pulls of one connection have sent, for as long as the client may not have applied them.
+struct RecentPulls {
+  /// The client decrypts each record, and may complete a change of keys before it applies the records.
+  static let timeToApply = Duration.seconds(30)
+  static let timePerRecord = Duration.milliseconds(1)
+
+  private var sent: [SpaceID: Range<SpaceCursor>] = [:]
+  private var appliedBy = MonotonicInstant.never
+
+  func unapplied(at now: MonotonicInstant) -> [SpaceID: Range<SpaceCursor>] { now < appliedBy ? sent : [:] }
+
+  mutating func began(at now: MonotonicInstant) { (sent, appliedBy) = (unapplied(at: now), .never) }
+
+  mutating func sends(_ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor) {
+    if since < cursor { sent[space] = (since..<cursor).extended(by: sent[space]) }
+  }
+
+  mutating func ended(records: Int, at now: MonotonicInstant) {
+    appliedBy = now.advanced(by: Self.timeToApply + Self.timePerRecord * records)
+  }
+}
+
+extension Range<SpaceCursor> {
+  fileprivate func extended(by other: Self?) -> Self {
+    guard let other else { return self }
+    return Swift.min(lowerBound, other.lowerBound)..<Swift.max(upperBound, other.upperBound)
   }
 }
 
@@ -91,9 +118,9 @@ extension ClientWorkarounds {
 
   /// Notes the pulls whose records the client has perhaps not applied yet.
   func noteInterruptedPulls() {
-    for (space, pull) in state.pulls.unapplied(at: loop.now) {
-      guard let since = pull.since, let key = missedChangesKey(space) else { continue }
-      shared.missedChanges.withLock { $0.interrupted(since: since, upTo: pull.cursor, key) }
+    for (space, pull) in state.recentPulls.unapplied(at: loop.now) {
+      guard let key = missedChangesKey(space) else { return }
+      shared.missedChanges.withLock { $0.interrupted(since: pull.lowerBound, upTo: pull.upperBound, key) }
     }
   }
 }

@@ -31,7 +31,6 @@ extension SyncService {
     }
     authorized.removeAll { !granted.contains($0.id) }
     connection.workarounds.subscribeBegan()
-    defer { connection.workarounds.pullEnded(records: 0) }
     // Before the states are read, so that no change is missed in between.
     try connection.subscribe(to: authorized.map(\.id))
     for space in authorized where !space.tokens.isEmpty {
@@ -51,7 +50,6 @@ extension SyncService {
         continue
       }
       state.id = name
-      connection.workarounds.pullSends(space.id, since: state.cursor, upTo: state.cursor)
       state.peers = peers[space.id]
       result.spaces.append(state)
     }

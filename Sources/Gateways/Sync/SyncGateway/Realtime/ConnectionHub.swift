@@ -98,7 +98,7 @@ public final class ConnectionHub: Sendable {
   public func broadcast(
     _ notification: RecordsNotification, in space: SpaceID, except connection: UUID? = nil
   ) {
-    broker.broadcast(in: space, except: connection, cursor: notification.cursor) {
+    broker.broadcast(in: space, except: connection, changesRecords: true) {
       let frame = ByteBuffer.notification(notification)
       if frame.count <= SyncLimits.frameBytesMaximum { return frame }
       var short = notification

@@ -14,8 +14,8 @@ struct Broadcast {
   let except: UUID?
   /// Subscriptions that depend on this UCAN end after the notification.
   let revoked: UCANIdentifier?
-  /// The cursor of changed records; nil for other notifications.
-  let cursor: SpaceCursor?
+  /// False for notifications of members, files and presence.
+  let changesRecords: Bool
 }
 
 /// The subscribers on one event loop, with a queue of notifications from any thread.

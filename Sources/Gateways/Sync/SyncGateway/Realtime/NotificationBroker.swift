@@ -88,13 +88,13 @@ final class NotificationBroker: Sendable {
   ///   - frame: called only when there are subscribers.
   func broadcast(
     in space: SpaceID, except connection: UUID? = nil, revoking token: UCANIdentifier? = nil,
-    cursor: SpaceCursor? = nil, _ frame: () -> ByteBuffer
+    changesRecords: Bool = false, _ frame: () -> ByteBuffer
   ) {
     let mask = loopMask(of: space)
     if mask == 0 { return }
     let broadcast = Broadcast(
       space: space, message: PreparedMessage(.binary(frame())), except: connection, revoked: token,
-      cursor: cursor)
+      changesRecords: changesRecords)
     EventLoop.coalescingWakeups {
       for (index, loop) in loops.enumerated() where mask >> UInt64(index & 63) & 1 == 1 {
         loop.enqueue(broadcast)
