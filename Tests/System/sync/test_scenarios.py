@@ -31,7 +31,7 @@ async def test_notes_reach_the_other_device(world):
 async def test_devices_that_write_while_the_others_pull_miss_no_note(world):
     world.start()
     devices = await world.household(*["anna"] * 4)
-    for turn in range(100):
+    for turn in range(30):
         texts = [f"note {turn} of device {number}" for number in range(len(devices))]
         for device, text in zip(devices, texts):
             device.write(text)

@@ -17,6 +17,8 @@ struct ClientWorkarounds {
     /// False while an app starts: it pulls before it subscribes. When it connects again, it subscribes first.
     var hasSubscribed = false
     var collectionPulls = CollectionPulls()
+    /// A change whose announcement waits for a pause between pulls.
+    var unannounced: Broadcast?
     var recentPulls = RecentPulls()
     /// Records whose push was refused, and will be repeated.
     var refusedRecords: Set<UUID> = []
@@ -87,15 +89,22 @@ struct ClientWorkarounds {
   }
 
   func pullBegan() {
-    state.collectionPulls.began()
+    guard state.isBetterbaseClient else { return }
+    state.collectionPulls.began(at: loop.now)
     state.recentPulls.began(at: loop.now)
   }
 
   func pullSends(_ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor) {
-    if state.isBetterbaseClient { state.recentPulls.sends(space, since: since, upTo: cursor) }
+    guard state.isBetterbaseClient else { return }
+    state.collectionPulls.sends(space, since: since, upTo: cursor)
+    state.recentPulls.sends(space, since: since, upTo: cursor)
   }
 
-  func pullEnded(records: Int) { state.recentPulls.ended(records: records, at: loop.now) }
+  func pullEnded(_ chunks: ChunkWriter, hasFailed: Bool) {
+    guard state.isBetterbaseClient else { return }
+    state.collectionPulls.ended(bytes: chunks.byteCount, hasFailed: hasFailed, at: loop.now)
+    state.recentPulls.ended(records: Int(chunks.count), at: loop.now)
+  }
 
   /// The message for this client; nil for none.
   func message(for broadcast: Broadcast) -> PreparedMessage? {
@@ -105,8 +114,31 @@ struct ClientWorkarounds {
       return nil
     }
     guard state.isBetterbaseClient, shared.uses(.collectionPulls) else { return broadcast.message }
-    let announcement = state.collectionPulls.announcement(of: broadcast.space)
-    return announcement.map { PreparedMessage(.binary(.notification($0))) }
+    switch state.collectionPulls.deliveryOfChange(at: loop.now) {
+    case .records: return broadcast.message
+    case .announcement:
+      state.unannounced = nil
+      let announcement = RecordsNotification(missedIn: broadcast.space, upTo: CollectionPulls.unreachedCursor)
+      return PreparedMessage(.binary(.notification(announcement)))
+    case .postponed(let time):
+      postpone(broadcast, until: time)
+      return nil
+    case .nextPull: return nil
+    }
+  }
+
+  /// One announcement stands for the changes of all spaces.
+  private func postpone(_ broadcast: Broadcast, until time: MonotonicInstant) {
+    guard state.unannounced == nil else { return }
+    state.unannounced = broadcast
+    loop.spawn { [self] in
+      do throws(CancellationError) { try await loop.sleep(until: time) } catch { return }
+      if let unannounced = state.unannounced.take() { offer(unannounced) }
+    }
+  }
+
+  private func offer(_ broadcast: Broadcast) {
+    if let message = message(for: broadcast) { connection.socket.offer(message) }
   }
 
   // MARK: Changes of keys
@@ -134,9 +166,7 @@ struct ClientWorkarounds {
 
   func keyChangeEnded(of space: SpaceID) {
     // If earlier notifications were postponed too, the client sees a gap and pulls.
-    if let last = state.keyChanges.removeValue(forKey: space)?.postponed, let message = message(for: last) {
-      connection.socket.offer(message)
-    }
+    if let last = state.keyChanges.removeValue(forKey: space)?.postponed { offer(last) }
   }
 }
 

@@ -69,25 +69,30 @@ struct MissedChanges {
   }
 }
 
-/// The changes that the pulls of one connection have sent, for as long as the client may not have applied them.
+/// The changes that a connection's last round of pulls has sent, for as long as the client may not have applied them.
 struct RecentPulls {
-  /// The client decrypts each record, and may complete a change of keys before it applies the records.
-  static let timeToApply = Duration.seconds(30)
-  static let timePerRecord = Duration.milliseconds(1)
+  static let timeToDecryptRecord = Duration.milliseconds(1)
+  /// The client may complete a change of keys before it applies the records.
+  static let timeToChangeKeys = Duration.seconds(30)
 
   private var sent: [SpaceID: Range<SpaceCursor>] = [:]
-  private var appliedBy = MonotonicInstant.never
+  private var roundEnd = MonotonicInstant.never
 
-  func unapplied(at now: MonotonicInstant) -> [SpaceID: Range<SpaceCursor>] { now < appliedBy ? sent : [:] }
+  func unapplied(at now: MonotonicInstant) -> [SpaceID: Range<SpaceCursor>] {
+    now.since(roundEnd) < Self.timeToChangeKeys ? sent : [:]
+  }
 
-  mutating func began(at now: MonotonicInstant) { (sent, appliedBy) = (unapplied(at: now), .never) }
+  mutating func began(at now: MonotonicInstant) {
+    if now >= roundEnd { sent = [:] }
+    roundEnd = .never
+  }
 
   mutating func sends(_ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor) {
     if since < cursor { sent[space] = (since..<cursor).extended(by: sent[space]) }
   }
 
   mutating func ended(records: Int, at now: MonotonicInstant) {
-    appliedBy = now.advanced(by: Self.timeToApply + Self.timePerRecord * records)
+    roundEnd = now.advanced(by: CollectionPulls.pauseAfterRound + Self.timeToDecryptRecord * records)
   }
 }
 

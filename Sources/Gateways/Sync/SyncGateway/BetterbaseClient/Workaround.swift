@@ -4,7 +4,7 @@
 public enum Workaround: String, CaseIterable, Sendable {
   /// Closes the connection after a refused push, so that the client repeats it (`PushRetries`).
   case refusedPushes = "refused_pushes"
-  /// Has the client pull each change, so that none of its collections skips one (`CollectionPulls`).
+  /// Has the client pull a change while one of its collections may be behind (`CollectionPulls`).
   case collectionPulls = "collection_pulls"
   /// Repeats a pull after which the app was closed (`MissedChanges`).
   case interruptedPulls = "interrupted_pulls"

@@ -113,7 +113,8 @@ extension SyncService {
   ) async throws(RPCError) -> PullResult {
     try call.check()
     connection.workarounds.pullBegan()
-    defer { connection.workarounds.pullEnded(records: Int(chunks.count)) }
+    var hasFailed = true
+    defer { connection.workarounds.pullEnded(chunks, hasFailed: hasFailed) }
     var granted: Set<SpaceID> = []
     for entry in call.spaces where !granted.contains(named: entry.id) {
       let space: SpaceID
@@ -142,9 +143,8 @@ extension SyncService {
         authorizer.isAdministrator(of: state, credentials)
       }
     }
-    var result = PullResult()
-    result.chunks = chunks.count
-    return result
+    hasFailed = false
+    return PullResult { $0.chunks = chunks.count }
   }
 
   private static let cursorLeadMaximum: Int64 = 10_000

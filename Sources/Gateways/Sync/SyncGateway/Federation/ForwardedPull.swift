@@ -76,8 +76,8 @@ final class ForwardedPull: @unchecked Sendable {
       throw .invalidChunk("\(Chunk.name) names a space other than \(space)")
     }
     chunk[keyPath: spaceField] = entry.id
-    if let begin = chunk as? PullBegin {
-      workarounds.pullSends(space, since: entry.since, upTo: begin.cursor)
+    if let commit = chunk as? PullCommit {
+      workarounds.pullSends(space, since: entry.since, upTo: commit.cursor)
     }
     return .chunk(id: callID, chunk)
   }

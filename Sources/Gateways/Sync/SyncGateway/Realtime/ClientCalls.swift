@@ -44,6 +44,7 @@ public struct ChunkWriter: Sendable {
   var heldBytes = 0
   /// Number of chunks sent.
   public private(set) var count: Int32 = 0
+  private(set) var byteCount = 0
 
   init(call id: String, on socket: WebSocket, memory: MemoryBudget.Reservation?) {
     self.id = id
@@ -81,6 +82,7 @@ public struct ChunkWriter: Sendable {
       throw RPCError(.internal, "the connection has ended")
     }
     count += 1
+    byteCount += frame.count
   }
 }
 
