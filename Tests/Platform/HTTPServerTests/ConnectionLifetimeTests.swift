@@ -74,6 +74,23 @@ import Testing
     }
   }
 
+  @Test func drainWaitsForTheRequestThatARelayHasConnectedFor() async throws {
+    try await ServerFixture.with(configure: { $0.addresses = [] }) { fixture in
+      let loop = fixture.group.next()
+      let response = try await loop.run { () async throws in
+        var client = TestClient(try await fixture.server.connect(for: .ip(.loopbackV4, port: 1), on: loop))
+        async let cut = fixture.server.drain(within: .seconds(60))
+        // Time for the drain to reach the connection. A later drain would only make the test easier.
+        try await loop.sleep(for: .milliseconds(300))
+        try await client.send(Self.hello)
+        let response = try await client.receiveToEnd()
+        #expect(await cut == 0)
+        return response
+      }
+      #expect(response.statuses == [200])
+    }
+  }
+
   @Test func drainFinishesRequestsAndClosesIdleConnections() async throws {
     let (began, goOn) = (TestLatch(), TestLatch())
     let handler = TestHandler(wait: {

@@ -155,8 +155,7 @@ package final class Relay: Sendable {
     while loop.now < deadline && !Task.isCancelled {
       do {
         if let server = state.withLock({ $0.servers[request.server] }) {
-          isTaken.withLock { $0 = true }
-          return try await connect(pipe, to: server, for: request)
+          return try await connect(pipe, to: server, for: request) { isTaken.withLock { $0 = true } }
         }
         if let leader = replicator.status.activeLeader, leader != replicator.id {
           return try await network.withStream(to: leader, protocol: Self.protocolName) {
@@ -210,20 +209,29 @@ package final class Relay: Sendable {
         Varve_Replication_V1_Relay.self, bytesMaximum: 1024, until: deadline),
       let server = state.withLock({ $0.servers[request.server] })
     else { return }
-    try await stream.send(Varve_Replication_V1_Relay(), until: deadline)
     let (near, far) = RelayPipe.pair()
     async let _: Void = {
-      do { try await connect(far, to: server, for: request) } catch { far.abort() }
+      do {
+        try await connect(far, to: server, for: request) { _ = await far.send(ByteBuffer()) }
+      } catch { far.abort() }
     }()
+    // The empty piece says that the server has taken the connection. A server that has begun to drain refuses it.
+    guard await near.receive() != nil else { return }
+    try await stream.send(Varve_Replication_V1_Relay(), until: deadline)
     try await near.run(stream)
   }
 
-  private func connect(_ pipe: RelayPipe, to server: HTTPServer, for request: Varve_Replication_V1_Relay)
-    async throws
-  {
+  private func connect(
+    _ pipe: RelayPipe, to server: HTTPServer, for request: Varve_Replication_V1_Relay,
+    onTaken: @escaping @Sendable () async -> Void
+  ) async throws {
     let (client, loop) = (
       try SocketAddress(request.client.isEmpty ? "unix:relay" : request.client), loops.next()
     )
-    try await loop.run { await pipe.run(try await server.connect(for: client, on: loop), isClient: false) }
+    try await loop.run {
+      let socket = try await server.connect(for: client, on: loop)
+      await onTaken()
+      await pipe.run(socket, isClient: false)
+    }
   }
 }
