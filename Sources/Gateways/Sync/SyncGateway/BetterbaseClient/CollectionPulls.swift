@@ -19,7 +19,7 @@ struct CollectionPulls {
   /// The client may need longer than `pauseAfterRound` to receive and decrypt a larger response.
   static let smallPullBytes = 64 << 10
 
-  /// How the client learns of a change.
+  /// The way in which a change reaches the client.
   enum Delivery: Equatable {
     case records
     case announcement
