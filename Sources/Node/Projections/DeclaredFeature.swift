@@ -39,14 +39,15 @@ package struct DeclaredFeature: NodeFeature {
   private let configuration: ProjectionsConfiguration
   private let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
   private let erasureCalls: PeerMethod<Int, ErasureProgress>
-  private let claims: ClaimCalls?
+  /// Nil unless the nodes of a cluster share their tables.
+  private let buildFailures: PeerMethod<String, String>?
   private var settings = DeclaredSettings()
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.projections
     appends = PeerMethod("events", context.calls)
     erasureCalls = PeerMethod("erasure", context.calls)
-    claims = node.sharesTablesInCluster ? ClaimCalls(context) : nil
+    buildFailures = node.sharesTablesInCluster ? PeerMethod("build-failure", context.calls) : nil
     settings.limits.statementTimeout = configuration.statementTimeout
     settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
     settings.stopsAtUnknownTypes = configuration.unknownTypes == .stop
@@ -60,7 +61,12 @@ package struct DeclaredFeature: NodeFeature {
     )
     try await scope.waitForLog()
     var settings = settings
-    if scope.isServing { settings.nodes = claims }
+    if let buildFailures {
+      settings.fetchBuildFailure = { [router = scope.context.calls] name in
+        guard let leader = router.leader else { return nil }
+        return try? await buildFailures.call(name.text, on: leader, within: .seconds(2))
+      }
+    }
     if let transfer = try await scope.need(ProjectionsFeature.self).snapshots {
       settings.fetchSnapshot = { revision, isRequired, check in
         try await transfer.fetch(
@@ -102,7 +108,7 @@ package struct DeclaredFeature: NodeFeature {
       scope.every(.seconds(1), "declaration-folder", after: .zero, on: loop) { try await folder.scan() }
     }
     try await appends.start(scope) { request, _ in try await catalogue.append(request) }
-    try await claims?.serve(catalogue, in: log, scope)
+    try await buildFailures?.start(scope) { [weak catalogue] name, _ in catalogue?.buildFailure(of: name) }
     scope.health.state = health(of: running)
     scope.reportHealth { health(of: running) }
     return running

@@ -21,7 +21,7 @@ let forwardedMessageFuzz = FuzzTarget(name: "forwarded-message") { bytes in
     FileOutcome<[ClusterReads.Part]>.self, BlobDirectory.Request.self,
     FileOutcome<BlobDirectory.Response>.self, ForwardedOperation.self, Session.self, ForwardedAppend.self,
     ForwardedAppend.Outcome.self, ForwardedOperation.Outcome.self, ForwardedOperation.Lines.self,
-    FollowerReads.Request.self, FollowerReads.Response.self, ClaimedAppend.self, ClusterContent.Request.self,
+    FollowerReads.Request.self, FollowerReads.Response.self, ClusterContent.Request.self,
     ClusterContent.Response.self,
   ]
   guard let first = bytes.first else { return }

@@ -8,7 +8,6 @@ import DeclaredProjections
 import FilesOnCluster
 import Foundation
 import LogGateway
-import Node
 import NodeTables
 import Protobuf
 import Publishing
@@ -30,8 +29,6 @@ import Testing
       ("backup", ByteBuffer.self, Bool.self),
       ("blobs", BlobDirectory.Request.self, FileOutcome<BlobDirectory.Response>.self),
       ("build-failure", String.self, String.self),
-      ("claim", ProjectionClaim.self, Bool.self),
-      ("claimed-append", ClaimedAppend.self, ForwardedAppend.Outcome.self),
       ("control", ControlRequest.self, ControlResponse.self),
       ("damage", ByteBuffer.self, ByteBuffer.self),
       ("deposit", ClusterContent.Request.self, ClusterContent.Response.self),

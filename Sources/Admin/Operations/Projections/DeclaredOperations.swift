@@ -87,8 +87,6 @@ package enum DeclaredAPI {
     package var unhandled: [String: Int64] = [:]
     package var sizeBytes: Int?
     package var warnings: [String] = []
-    /// The node that applies the events to the tables in use, if the nodes of a cluster share the tables.
-    package var appliedBy: String?
     /// The mean speed of a running build, and the time that its lag takes at that speed.
     package var eventsPerSecond, secondsLeft: Int?
   }
@@ -237,8 +235,7 @@ package enum DeclaredOperations {
         let details = DeclaredAPI.Details(
           building: status.isBuild, rejected: status.state?.rejected ?? 0,
           unhandled: status.state?.types.filter { $0.value > 0 } ?? [:],
-          sizeBytes: status.sizeBytes, warnings: exchange(&warnings, with: []),
-          appliedBy: status.isBuild ? nil : projection?.applyingNode)
+          sizeBytes: status.sizeBytes, warnings: exchange(&warnings, with: []))
         var line = ProjectionAPI.Status(projection: latest.name.text, declared: details)
         (line.version, line.programVersion) = ((status.state?.revision ?? latest).number, latest.number)
         (line.generation, line.loss) = (status.generation?.number ?? 0, status.state?.loss)

@@ -112,7 +112,6 @@ struct ProjectionListCommand: DataCommand {
     if let rate = status.declared?.eventsPerSecond, let left = status.declared?.secondsLeft {
       return "building, \(rate) events/s, \(left < 120 ? "\(left) s" : "\(left / 60) min") left"
     }
-    if let node = status.declared?.appliedBy { return "ok, applied by \(node)" }
     if let declared = status.declared { return declared.building ? "building" : "ok" }
     if status.version == status.programVersion { return "ok" }
     return "outdated version \(status.version): `varve replay` builds version \(status.programVersion)"

@@ -88,16 +88,10 @@ final class ChangePublisher {
   private var committed: Positions?
   /// No change before these positions ends a commit, because the topic has a part of a commit that reaches them.
   private var interrupted: Positions = [:]
-  /// Set once this node leads, or if it has a claim.
+  /// Set once this node leads.
   private var topic: ChangeTopic?
-  /// Set on a follower that has a claim.
-  private let forward: AppendForwarder?
 
-  init(
-    of relation: Relation, in tables: OpenGeneration, _ state: TablesState, log: EventLog,
-    forward: AppendForwarder?
-  ) throws {
-    self.forward = forward
+  init(of relation: Relation, in tables: OpenGeneration, _ state: TablesState, log: EventLog) throws {
     let declaration = tables.declaration
     (self.relation, self.tables, self.log, revision) = (relation, tables, log, state.revision)
     filters = declaration.schema.changes[relation.name] ?? []
@@ -115,17 +109,9 @@ final class ChangePublisher {
       .joined(separator: ".") + (lost > 0 ? "-\(lost)" : "")
     isOrderFree = declaration.isOrderFree
     hasStamp = state.values[TablesState.Key.changes(of: relation.name)] == stamp
-    if forward == nil { return }
-    // The leader grants a claim only while the topic equals the table.
-    let partition = try log.partition(PartitionID(name, 0))
-    topic = ChangeTopic(of: relation, by: filters, in: partition)
-    (mark, markEnd) = (ChangeMark(at: state.tokens), partition.extent().end)
-    if hasStamp { mark.stamp = stamp }
   }
 
   var isReconciled: Bool { topic != nil && mark.stamp == stamp }
-
-  func equalsTable(at positions: Positions) -> Bool { isReconciled && positions.reaches(mark.positions) }
 
   /// Publishes the differences between the table and the topic if there may be any, and returns their number. Call it between
   /// transactions.
@@ -136,7 +122,6 @@ final class ChangePublisher {
     }
     // Tables that are behind the topic would publish rows of the past.
     guard mark.stamp != stamp, positions.reaches(mark.positions) else { return 0 }
-    if forward != nil { throw DeclaredProjectionError("\(name) has to be compared with its table") }
     let diff = try await TableDiff(topic)
     try await tables.store.change { try await diff.compare(with: $0.reader) }
     var new = ChangeMark(at: positions.tokens)
@@ -239,11 +224,7 @@ final class ChangePublisher {
           mark.stamp = ""
         }
       }
-      if let forward {
-        markEnd = try await forward(records, topic.partition.id, markEnd)
-      } else {
-        try await topic.partition.append(records)
-      }
+      try await topic.partition.append(records)
       (records, bytes) = ([], 0)
     }
     return changes.count

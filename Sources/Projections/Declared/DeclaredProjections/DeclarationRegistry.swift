@@ -65,6 +65,12 @@ public final class DeclarationRegistry: TableRegistry {
   public subscript(name: ProjectionName) -> DeclaredProjection? { state.withLock { $0.running[name] } }
   public func tables(named name: ProjectionName) -> (any PublishedTables)? { self[name] }
 
+  /// The error at which this node's build of a projection has stopped; empty if there is none.
+  public func buildFailure(of projection: String) -> String {
+    let failure = ProjectionName(projection).flatMap { self[$0] }?.state.withLock { $0.build.failure }
+    return failure.map { "\($0)" } ?? ""
+  }
+
   // MARK: Following the log
 
   /// Opens the tables that exist, and compares them with the log. They catch up in the background.

@@ -16,8 +16,9 @@ public struct DeclaredSettings: Sendable {
   public var snapshotInterval = Duration.seconds(3600)
   /// Nil outside a cluster.
   public var fetchSnapshot: SnapshotFetch?
-  /// Nil unless the nodes of a cluster share their tables.
-  public var nodes: (any ApplyingNodes)?
+  /// Calls `DeclarationRegistry.buildFailure` on the leader, and returns nil if no leader responds. It is set if the nodes of a cluster
+  /// share their tables.
+  public var fetchBuildFailure: (@Sendable (ProjectionName) async -> String?)?
   /// It is stored with each declaration, so that all nodes and replays agree.
   public var stopsAtUnknownTypes = false
   public var compiledProjections: Set<ProjectionName> = []

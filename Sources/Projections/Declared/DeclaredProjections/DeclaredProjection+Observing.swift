@@ -4,13 +4,12 @@ import Log
 import Projections
 import Runtime
 
-/// With PostgreSQL, a follower in a cluster serves the tables that another node writes.
+/// With PostgreSQL, a follower in a cluster serves the tables that the leader writes.
 extension DeclaredProjection {
   /// The longest time for which a new role of the node, or progress after a long standstill, goes unnoticed.
-  static let pauseMaximum = Duration.milliseconds(250)
+  private static let pauseMaximum = Duration.milliseconds(250)
   /// The time between two looks at the whole state, which costs much more than the positions.
-  static let stateInterval = Duration.seconds(1)
-  static let observingBackoff = Backoff(.milliseconds(5), upTo: pauseMaximum)
+  private static let stateInterval = Duration.seconds(1)
 
   private static let lostTables = DeclaredProjectionError(
     "the database has lost the tables or their newest rows",
@@ -18,7 +17,7 @@ extension DeclaredProjection {
 
   /// Returns when this node has taken over the tables as the leader.
   func observe(_ entry: DeclarationHistory.Entry) async throws {
-    var backoff = Self.observingBackoff
+    var backoff = Backoff(.milliseconds(5), upTo: Self.pauseMaximum)
     var (due, misses) = (context.time.monotonic, 0)
     while try await !context.engine.claimTables() {
       if context.time.monotonic >= due {
@@ -28,7 +27,6 @@ extension DeclaredProjection {
           $0.lifeCycle.record(.observed)
           $0.live.failure = misses > 1 ? Self.lostTables : $0.live.tables?.state.storedFailure
         }
-        if try await applyIfAssigned() { continue }
         due = context.time.monotonic.advanced(by: Self.stateInterval)
       }
       let watch = AppendWatch(try live?.state.revision.partitions(in: context.log) ?? [])
@@ -81,10 +79,11 @@ extension DeclaredProjection {
   /// Asks the leader whether its build has stopped. Such a build may have no tables that could store the error.
   func observeBuild() async {
     var cause = ""
-    if let nodes = context.settings.nodes, context.engine.observesTables, state.withLock({ $0.mayNeedBuild })
+    if let fetch = context.settings.fetchBuildFailure, context.engine.observesTables,
+      state.withLock({ $0.mayNeedBuild })
     {
       // The node reports a missing leader itself, and the last response holds meanwhile.
-      guard let response = await nodes.buildFailure(of: name) else { return }
+      guard let response = await fetch(name) else { return }
       cause = response
     }
     let failure = cause.isEmpty ? nil : DeclaredProjectionError(cause)
@@ -94,7 +93,7 @@ extension DeclaredProjection {
   /// Stores a limit or a loss that has stopped the leader, so that the followers report it too.
   func shareError() async throws {
     let live = state.withLock { $0.live }
-    guard context.settings.nodes != nil, let tables = live.tables else { return }
+    guard context.log.replica != nil, let tables = live.tables, tables.store.isShared else { return }
     let text = (live.failure as? DeclaredProjectionError)?.description ?? ""
     let stored = tables.sharedError.withLock { $0 } ?? tables.state.values[TablesState.Key.error] ?? ""
     if text == stored { return }

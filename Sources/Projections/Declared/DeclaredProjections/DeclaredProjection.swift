@@ -31,7 +31,6 @@ public final class DeclaredProjection: Sendable {
     /// The newest revision with a guard whose tables have been ready for its activation.
     var newestReady = 0
     var lifeCycle = TablesLifeCycle()
-    var claims = Claims()
     /// On a follower with shared tables, the error at which the leader's build has stopped.
     var leaderFailure: DeclaredProjectionError?
     var holdsLog = true
@@ -65,13 +64,11 @@ public final class DeclaredProjection: Sendable {
   let context: DeclaredContext
   let state: LockedValue<State>
   let sending = AsyncMutex()
-  /// The leader holds it while it appends for a follower.
-  let forwarding = AsyncMutex()
   let appends: PendingAppends
   private let pausing = AsyncMutex()
   /// Nil with PostgreSQL.
   let snapshots: TablesSnapshots?
-  let counts: DeclaredCounts
+  private let counts: DeclaredCounts
   /// Its position counts the changes of `state` and the commits.
   private let notifier: PositionNotifier
 
@@ -105,7 +102,6 @@ public final class DeclaredProjection: Sendable {
     for side in [\State.maintenance, \.snapshots, \.build, \.live] { await endTask(side) }
     if isDropped, let live {
       do {
-        try await takeBack(live)
         try await sendDeadLetters(of: live, holdsLog: state.withLock { $0.holdsLog }, commitsAlways: false)
       } catch {
         counts.logger.error("projection maintenance failed", ["cause": .error(error)])
@@ -214,10 +210,7 @@ public final class DeclaredProjection: Sendable {
     let tables = try await OpenGeneration(generation, creating: revision, context) { [weak self] in
       self?.update()
     }
-    do {
-      try await takeBack(tables)
-      try await tables.checkForLoss(in: context.log)
-    } catch {
+    do { try await tables.checkForLoss(in: context.log) } catch {
       await context.close(tables)
       throw error
     }
@@ -287,17 +280,7 @@ public final class DeclaredProjection: Sendable {
   }
 
   private func follow(_ tables: OpenGeneration) async throws {
-    while true {
-      try await takeBack(tables)
-      guard let claim = try await applyUntilClaimed(tables) else { return }
-      try await handOver(tables, to: claim)
-    }
-  }
-
-  /// Returns nil once the tables are no longer served.
-  private func applyUntilClaimed(_ tables: OpenGeneration) async throws -> ProjectionClaim? {
-    try await TablesApplier.with(tables.store, of: tables, counts: counts, context) {
-      follower -> ProjectionClaim? in
+    try await TablesApplier.with(tables.store, of: tables, counts: counts, context) { follower in
       let number = follower.state.revision.number
       func recordWorking() { self.update { ($0.live.failure, $0.runningRevision) = (nil, number) } }
       // A replaced revision must not publish changes either.
@@ -306,24 +289,18 @@ public final class DeclaredProjection: Sendable {
       recordWorking()
       let appender = Appender(of: self, follower)
       while isServed {
-        if let claim = self.acceptableClaim(on: tables, follower) { return claim }
         if try await !appender.serveRound() { try await follower.step() }
       }
-      return nil
     }
   }
 
   /// Runs `body` while no events are applied to the tables in use. Queries go on.
-  func paused<Output>(_ body: () async throws -> Output) async throws -> Output {
+  func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
     await pausing.lock()
     defer { pausing.unlock() }
     await endTask(\.live)
     update { $0.live.failure = nil }
     defer { resume() }
-    do { if let live { try await takeBack(live) } } catch let error where error.showsDamage {
-      // Damaged tables must not prevent their own replacement.
-      noteDamage(error)
-    }
     return try await body()
   }
 

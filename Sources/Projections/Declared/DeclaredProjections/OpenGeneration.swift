@@ -23,7 +23,7 @@ final class OpenGeneration: Sendable {
 
   let generation: Generation
   let store: Store
-  /// True on a follower that shares the tables with its leader, and writes them only under a `ProjectionClaim`.
+  /// True on a follower that only reads the tables, which it shares with the leader.
   let isObserved: Bool
   /// True once this node, as the leader, has made the change topics equal to these tables.
   let hasPublished = LockedValue(false)
@@ -100,7 +100,7 @@ final class OpenGeneration: Sendable {
     return positions
   }
 
-  /// Learns how far another node has brought the tables. Returns true if they have moved.
+  /// Learns how far the leader has brought the tables. Returns true if they have moved.
   func observePositions() async throws -> Bool {
     let known = state
     var new = known

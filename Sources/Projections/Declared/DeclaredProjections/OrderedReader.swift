@@ -8,8 +8,8 @@ import Runtime
 
 /// A reader of all partitions of a projection, in the one order that every node and every replay follows.
 ///
-/// The order is a topic of steps such as "orders-2 up to offset 37". A reader that reaches its end extends it if its node leads or
-/// has a claim, and waits otherwise. Steps name absolute offsets, so reading one again after a restart does no harm.
+/// The order is a topic of steps such as "orders-2 up to offset 37". A reader that reaches its end extends it if its node leads, and
+/// waits otherwise. Steps name absolute offsets, so reading one again after a restart does no harm.
 final class OrderedReader {
   private typealias EventsOrdered = Varve_Declarations_V1_EventsOrdered
   private typealias Step = (partition: PartitionID, end: Int64)
@@ -45,11 +45,6 @@ final class OrderedReader {
   /// The topics of which the tables need every event. The leader may have compacted such a topic while this node was away.
   var historyTopics: Set<TopicName> = []
 
-  /// Set on a follower that has a claim.
-  var forward: AppendForwarder?
-
-  /// The offset of a record of the order that the leader has, and that is on its way to this node.
-  private var awaitedOrder: Int64?
   /// The end of the group of transactions that is being read.
   private var groupEnd: Positions?
   /// The change topics of which a commit is being read, each with the end of that commit once its last batch has been seen.
@@ -255,7 +250,7 @@ final class OrderedReader {
       }
       if try revision.partitions(in: log).count == 1 { steps = ends.map { ($0.key, $0.value) }[...] }
     } else {
-      guard log.acceptsAppends || forward != nil, awaitedOrder != nextOrderOffset else { return false }
+      guard log.acceptsAppends else { return false }
       return try await extendOrder(upTo: ends)
     }
     return true
@@ -284,7 +279,7 @@ final class OrderedReader {
     return true
   }
 
-  /// Returns false if all events wait for open transactions, or if the new steps have yet to arrive from the leader.
+  /// Returns false if all events wait for open transactions.
   private func extendOrder(upTo ends: Positions) async throws -> Bool {
     if !log.hasTopic(revision.orderTopic) { try await log.addTopic(revision.orderTopic, TopicSettings()) }
     let order = try log.partition(PartitionID(revision.orderTopic, 0))
@@ -292,7 +287,6 @@ final class OrderedReader {
     if nextOrderOffset == 0, external.isEmpty, revision.start.count == 1,
       let first = revision.start.keys.first
     {
-      if forward != nil { throw DeclaredProjectionError("\(first.topic) has got more partitions") }
       // The topic has grown. Any node may have applied all that its first partition has.
       try await log.partition(first).sync()
       new = [(first, try log.partition(first).lastStableOffset.value)]
@@ -311,20 +305,14 @@ final class OrderedReader {
       (step.partition, step.endOffset) = (UInt32(partition.index), end)
       return step
     }
-    let (records, next) = ([try event.record(of: revision.name)], LogOffset(nextOrderOffset))
-    do throws(LogError) {
-      if let forward {
-        awaitedOrder = nextOrderOffset
-        _ = try await forward(records, order.id, next)
-      } else {
-        try await order.append(records, AppendOptions(expectedNext: next))
-      }
-    } catch {
-      guard case .conflict = error else { throw error }
+    do {
+      try await order.append(
+        [try event.record(of: revision.name)], AppendOptions(expectedNext: LogOffset(nextOrderOffset)))
+    } catch LogError.conflict {
       // The tables in use and a rebuild share the order, and the other one was first.
-      if forward == nil { try await order.sync() }
+      try await order.sync()
     }
-    return forward == nil
+    return true
   }
 
   /// Orders the next batches by the times of their first records. A group of transactions is completed before any other batch.

@@ -37,8 +37,6 @@ final class TablesApplier {
   private let generation: OpenGeneration?
   /// Nil unless the tables are in use.
   private let counts: DeclaredCounts?
-  /// Set on a follower that applies events to shared tables.
-  private let granted: GrantedClaim?
   private let runner: HandlerRunner
   private let publishers: [ChangePublisher]
   /// While `readAhead` runs, only that task uses them.
@@ -55,24 +53,19 @@ final class TablesApplier {
   var appends: PendingAppends?
 
   var readsAhead: Bool { readAhead != nil }
-  /// True if a follower could continue from here, with nothing to compare and no event to skip.
-  var canHandOver: Bool {
-    state.failure == nil && publishers.allSatisfy { $0.equalsTable(at: state.positions) }
-  }
   /// Nobody reads a build, so a slow batch need not keep other builds waiting.
   private var commitBoundary: Boundary { counts == nil ? .event : .batch }
 
   /// Runs `body` with a follower, on the store's loop.
   static func with<Output: Sendable>(
     _ store: Store, of generation: OpenGeneration? = nil, counts: DeclaredCounts? = nil,
-    under granted: GrantedClaim? = nil, upTo limits: Positions? = nil,
-    without open: OrderedReader.OpenTransactions = [:],
+    upTo limits: Positions? = nil, without open: OrderedReader.OpenTransactions = [:],
     sizeBytesMaximum: Int = .max,
     _ context: DeclaredContext, _ body: @escaping @Sendable (TablesApplier) async throws -> Output
   ) async throws -> Output {
     try await store.loop.run {
       let follower = try TablesApplier(
-        store, try await store.state(), generation, counts, granted, context, sizeBytesMaximum)
+        store, try await store.state(), generation, counts, context, sizeBytesMaximum)
       if counts == nil { try await context.awaitErasures(in: follower.state.revision.topics) }
       follower.input.value.reader.limits = limits
       follower.input.value.reader.openTransactions = open
@@ -93,27 +86,21 @@ final class TablesApplier {
 
   private init(
     _ store: Store, _ state: TablesState, _ generation: OpenGeneration?, _ counts: DeclaredCounts?,
-    _ granted: GrantedClaim?, _ context: DeclaredContext, _ sizeBytesMaximum: Int
+    _ context: DeclaredContext, _ sizeBytesMaximum: Int
   ) throws {
-    if let granted, state.claim != granted.claim.stored { throw DatabaseError.claimRevoked }
-    self.granted = granted
     if let loss = state.loss { throw DeclaredProjectionError(loss: loss, in: state.revision.name) }
     try context.requireReadableSources(of: state.revision)
     (self.store, self.state, self.generation, self.counts, self.context) = (
       store, state, generation, counts, context
     )
     try generation?.recordCommit(state)
-    if counts != nil && granted == nil && state.claim != nil {
-      throw DatabaseError.conflict(reason: "a restore has brought back the claim of a follower")
-    }
     let declaration = try generation?.declaration ?? state.revision.parse()
     self.declaration = declaration
     publishers = try declaration.schema.relations.compactMap { relation in
       guard let generation, counts != nil, declaration.schema.changes[relation.name] != nil else {
         return nil
       }
-      return try ChangePublisher(
-        of: relation, in: generation, state, log: context.log, forward: granted?.append)
+      return try ChangePublisher(of: relation, in: generation, state, log: context.log)
     }
     var limits = context.settings.limits
     limits.sizeBytesMaximum = min(limits.sizeBytesMaximum, sizeBytesMaximum)
@@ -126,7 +113,6 @@ final class TablesApplier {
       state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
       orderOffset: state.orderOffset)
     reader.external.resume(state)
-    reader.forward = granted?.append
     reader.transactions.logger = counts?.logger
     if generation != nil && context.log.replica != nil && !store.isShared {
       reader.historyTopics = Set(declaration.topics.filter(declaration.needsHistory))
@@ -236,7 +222,7 @@ final class TablesApplier {
       counts.changes.increment(by: UInt64(try await publisher.reconcile(at: state.positions)))
     }
     generation.hasPublished.withLock { $0 = publishers.allSatisfy(\.isReconciled) }
-    guard !hasEmptiedFormerTopics, granted == nil, context.log.acceptsAppends else { return }
+    guard !hasEmptiedFormerTopics, context.log.acceptsAppends else { return }
     for topic in try await context.log.changeTopics(
       of: declaration.name, except: Set(declaration.tables.map(\.name)))
     {
@@ -440,7 +426,6 @@ final class TablesApplier {
   func requireKnownPositions(_ tables: Tables) async throws(DatabaseError) {
     // The lock waits for such a commit.
     try tables.writer.lockState()
-    try await granted?.claim.require(in: tables.reader)
     guard try await tables.reader.positions(since: state.revision) == state.positions else {
       throw .conflict(
         reason: "the tables are not at the position of the last commit, and continue from their own")
@@ -491,8 +476,6 @@ final class TablesApplier {
       partition: event.partition, offset: LogOffset(event.offset),
       cause: event.type.isEmpty ? event.cause : "\(event.type): \(event.cause)",
       time: context.time.wall.milliseconds)
-    // The leader meets the event again, and records the stop.
-    if granted != nil { return failure }
     try await store.change { try $0.writer.setFailure(failure) }
     state.failure = failure
     try generation?.recordCommit(state)

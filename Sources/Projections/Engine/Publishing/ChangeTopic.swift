@@ -61,9 +61,9 @@ public struct ChangeTopic: Sendable {
   }
 
   /// Opens the topic only to encode rows in the format of its records.
-  public init(of relation: Relation, by filters: [String] = [], in partition: Partition) {
+  public init(of relation: Relation, in partition: Partition) {
     (self.relation, self.partition) = (relation, partition)
-    (keyColumns, filterColumns) = (relation.indexes(of: relation.key), relation.indexes(of: filters))
+    (keyColumns, filterColumns) = (relation.indexes(of: relation.key), [])
   }
 
   // MARK: Records

@@ -75,7 +75,6 @@ enum StatusTabs {
       let link = projection.link.with("tab", "rejects")
       tiles.append(
         .tile("Rejected", "\(number: declared.rejected)", note: "events without effect", link: link))
-      if let node = declared.appliedBy { tiles.append(.tile("Applied by", "\(node)", note: "for all nodes")) }
     }
     let storage = await request.part {
       try await Self.storage(of: projection, verification: verification, request)

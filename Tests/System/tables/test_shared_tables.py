@@ -1,4 +1,4 @@
-"""With tables in PostgreSQL, the nodes of a cluster divide the declared projections."""
+"""With tables in PostgreSQL, the leader of a cluster applies the declared projections, and every node serves them."""
 
 import contextlib
 import json
@@ -39,10 +39,6 @@ def started(folder, settings, fails_over=False):
             yield cluster.start(), postgres
 
 
-def is_claimed(ledger, connection):
-    return connection.execute(f"select from varve_{ledger.name}_1.varve_state where name = 'claim'").rowcount
-
-
 @contextlib.contextmanager
 def restoring(postgres, schema):
     """Gives the tables of a schema their present rows again at the end."""
@@ -58,21 +54,22 @@ def restoring(postgres, schema):
         for_each_table("delete from {table}; insert into {table} table {copy}")
 
 
-def await_spread(nodes, ledgers):
-    """Returns the name of the applying node of each projection, once all nodes agree and each has a projection."""
+def applied(node, ledger):
+    """The number of events that a process has applied to the tables in use."""
+    return node.metrics().get(f'varve_projection_events_total{{projection="{ledger.name}"}}', 0)
 
-    def find():
-        first, *others = ([ledger.statuses(node)[0]["declared"].get("applied_by") for ledger in ledgers] for node in nodes)
-        return all(view == first for view in others) and set(first) == {node.name for node in nodes} and first
 
-    return wait("a projection on each node", find, ignoring=(OSError, IndexError))
+def await_progress(nodes, ledger):
+    """Waits until one of the nodes has applied further events."""
+    before = {node: applied(node, ledger) for node in nodes}
+    wait("applied events", lambda: any(applied(node, ledger) > before[node] for node in nodes))
 
 
 @pytest.mark.any_engine
-def test_followers_apply_events_and_the_leader_takes_back_what_hangs_or_stops(folder):
+def test_the_leader_applies_events_and_every_node_serves_the_tables(folder):
     with started(folder, OPEN | {"projections.size_maximum": "2 MiB"}) as (cluster, postgres):
         leader = cluster.leader()
-        ledgers = _, single, several = [CommandLedger(leader, *topic) for topic in [("own", 1), ("single", 1), ("several", 2)]]
+        ledgers = single, several = [CommandLedger(leader, "single"), CommandLedger(leader, "several", 2)]
         counts = dict.fromkeys(ledgers, 0)
         for ledger in ledgers:
             ledger.apply("changes accounts")
@@ -87,49 +84,28 @@ def test_followers_apply_events_and_the_leader_takes_back_what_hangs_or_stops(fo
                 page = wait("a response", lambda node=node, path=path: fetch(node, path, user="manager"), ignoring=AssertionError)
                 assert page["rows"][0]["n"] == counts[ledger]
 
-        def publishes(node, ledger):
-            pay(ledger)
-            check(ledger)
-            return node.metrics()[f'varve_projection_changes_total{{projection="{ledger.name}"}}'] >= 3
-
-        def await_claims():
-            with psycopg.connect(postgres.address, autocommit=True) as reader:
-                wait("the claims", lambda: is_claimed(single, reader) and is_claimed(several, reader))
-
-        await_claims()
-        appliers = [cluster[name] for name in await_spread(cluster.nodes, ledgers)]
-        for pair in zip(appliers, ledgers):
-            wait("changes from the applying node", lambda pair=pair: publishes(*pair))
-
-        # The follower freezes while it holds the lock, and wakes up with changes that it may no longer publish.
-        with psycopg.connect(postgres.address) as blocker:
-            blocker.execute("lock table varve_several_1.accounts in share mode")
-            pay(several)
-            wait("a waiting writer", lambda: blocker.execute("select from pg_locks where not granted").rowcount)
-            appliers[2].process.send_signal(signal.SIGSTOP)
-            try:
-                blocker.commit()
-                blocker.autocommit = True
-                wait("the end of the claim", lambda: not is_claimed(several, blocker))
-            finally:
-                appliers[2].process.send_signal(signal.SIGCONT)
-        check(several)
+        for ledger in ledgers:
+            for _ in range(3):
+                pay(ledger)
+                check(ledger)
+            wait("the leader's count", lambda ledger=ledger: applied(leader, ledger) == 3)
+            assert not any(applied(follower, ledger) for follower in cluster.followers())
 
         single.pay(-1)
         for node in cluster.nodes:
             wait("the stop", lambda node=node: single.statuses(node)[0].get("stopped_at") == counts[single])
         single.skip(counts[single])
 
-        # A restore sets the tables back and keeps the claim, and no further event makes the follower notice.
+        # A restore sets the tables back, and no further event makes the leader notice.
         check(single)
-        await_claims()
         with restoring(postgres, "varve_single_1"):
             pay(single)
             check(single)
         check(single)
 
-        # The next leader finds the claims of the dead leader in the tables.
-        await_claims()
+        # The next leader continues, also with tables in which release 0.1.0 has left the claim of a follower.
+        with psycopg.connect(postgres.address, autocommit=True) as server:
+            server.execute("insert into varve_several_1.varve_state (name, value) values ('claim', '1 node')")
         pay(several)
         leader.kill()
         leader.launch()
@@ -141,7 +117,6 @@ def test_followers_apply_events_and_the_leader_takes_back_what_hangs_or_stops(fo
             assert [row["n"] for row in ledger.changes()] == list(range(1, counts[ledger] + 1))
         several.verify()
 
-        # A revision and an append over HTTP each need the tables on the leader.
         several.apply("changes accounts", sql=ACCOUNTS.replace("31", "37"))
         event = {"key": "a", "type": "Paid", "value": {"id": "a", "v": 1}}
         options = {"body": [event], "user": "manager", "headers": {"Idempotency-Key": "once"}}
@@ -159,6 +134,39 @@ def test_followers_apply_events_and_the_leader_takes_back_what_hangs_or_stops(fo
             large.stopped("projections.size_maximum")
 
 
+def test_a_leader_that_freezes_in_its_transaction_is_fenced(folder):
+    with started(folder, OPEN, fails_over=True) as (cluster, postgres):
+        former, others = cluster.leader(), cluster.followers()
+        ledger = CommandLedger(former, "ledger")
+        ledger.apply("changes accounts")
+        ledger.pay(1)
+        ledger.rows(1)
+
+        def has_events(node, count):
+            return fetch(node, "/ledger/tables/accounts", user="manager")["rows"][0]["n"] == count
+
+        # The leader freezes while it holds the lock, and wakes up with rows that it may no longer commit.
+        with psycopg.connect(postgres.address) as blocker:
+            blocker.execute("lock table varve_ledger_1.accounts in share mode")
+            ledger.pay(2)
+            wait("a waiting writer", lambda: blocker.execute("select from pg_locks where not granted").rowcount)
+            signal_with_etcd(former, signal.SIGSTOP)
+        try:
+            ledger.node = wait("the successor", lambda: next((node for node in others if applied(node, ledger)), None))
+            ledger.pay(3)
+            for node in others:
+                wait("the rows", lambda node=node: has_events(node, 3), ignoring=AssertionError)
+        finally:
+            signal_with_etcd(former, signal.SIGCONT)
+        cluster.settle()
+        ledger.node = cluster.leader()
+        ledger.pay(4)
+        for node in cluster.nodes:
+            wait("the rows", lambda node=node: has_events(node, 4), ignoring=(AssertionError, OSError))
+        assert [row["n"] for row in ledger.changes()] == [1, 2, 3, 4]
+        ledger.verify()
+
+
 @pytest.mark.long
 def test_nothing_is_lost_or_repeated_while_nodes_die_and_freeze(folder, seed):
     with started(folder, OPEN, fails_over=True) as (cluster, _), contextlib.ExitStack() as stack:
@@ -166,18 +174,18 @@ def test_nothing_is_lost_or_repeated_while_nodes_die_and_freeze(folder, seed):
         sizes = {"own": 1, "grown": 1, "several": 3}
         ledgers = [Ledger(cluster.leader(), name, count, brokers) for name, count in sizes.items()]
         more = [stack.enter_context(traffic(ledger, sizes[ledger.name], seed, long=True)) for ledger in ledgers][-1]
-        await_spread(cluster.nodes, ledgers)
+        more()
         ledgers[1].administer(AdminClient.create_partitions, NewPartitions("grown", 2))
         faults = [(role, freezes) for role in ("leader", "follower") for freezes in (False, True)]
         for role, freezes in random.Random(seed).sample(faults, len(faults)):
-            await_spread(cluster.nodes, ledgers)
             more()
             victim = cluster.leader() if role == "leader" else cluster.followers()[0]
             if freezes:
                 signal_with_etcd(victim, signal.SIGSTOP)
             else:
                 victim.kill()
-            await_spread([node for node in cluster.nodes if node is not victim], ledgers)
+            for ledger in ledgers:
+                await_progress([node for node in cluster.nodes if node is not victim], ledger)
             if freezes:
                 signal_with_etcd(victim, signal.SIGCONT)
             else:
