@@ -158,4 +158,7 @@ extension ReadModelStorage {
 extension NodeConfiguration {
   /// True if the nodes of a cluster have one set of tables.
   package var sharesTablesInCluster: Bool { projections.store == .postgres && isInCluster }
+
+  /// True if the nodes decide different partitions of sync: docs/internals/partitions.md.
+  package var spreadsPartitions: Bool { sharesTablesInCluster && isOnKafka && sync.partitions > 1 }
 }

@@ -1,4 +1,3 @@
-import ClusterCalls
 import CommandLine
 package import Lifecycle
 import Log
@@ -18,12 +17,12 @@ package struct ProjectionsFeature: NodeFeature {
   private let storage: ReadModelStorage
   /// Nil outside a cluster, and with PostgreSQL.
   private let snapshots: SnapshotTransfer?
-  /// Carries the events that a follower has decided to the leader's log: docs/internals/partitions.md. Nil unless the nodes of a
-  /// cluster share their tables.
-  private let appends: PeerMethod<ForwardedAppend, ForwardedAppend.Outcome>?
+  private let sharesTables: Bool
+  private let spreadsPartitions: Bool
 
   package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    appends = configuration.sharesTablesInCluster ? PeerMethod("append", context.calls) : nil
+    sharesTables = configuration.sharesTablesInCluster
+    spreadsPartitions = configuration.spreadsPartitions
     storage = try ReadModelStorage(configuration)
     if case .directory(let path) = storage, configuration.isInCluster {
       snapshots = SnapshotTransfer(path, builtIn: try Features.projections, context)
@@ -35,10 +34,7 @@ package struct ProjectionsFeature: NodeFeature {
   package func start(_ scope: FeatureScope) async throws -> OpenProjections {
     let log = try await scope.need(LogFeature.self)
     // The log of a stopped node is behind the shared tables.
-    if appends != nil && !scope.isServing { try await scope.waitUntilLeading() }
-    try await appends?.start(scope) { request, _ in
-      try await request.execute(in: log, partitionedTopics: Features.partitionedTopics)
-    }
+    if sharesTables && !scope.isServing { try await scope.waitUntilLeading() }
     // It runs the connections to the catalogue of read models.
     let loop = try EventLoop.start(name: "read-models", pool: scope.loops.pool, time: scope.time)
     scope.onStop { _ in await loop.shutdown() }
@@ -60,7 +56,7 @@ package struct ProjectionsFeature: NodeFeature {
     scope.every(Self.maintenanceInterval, "volume-map") {
       if try await projections.openVolumeMap() { throw CancellationError() }
     }
-    if appends != nil {
+    if spreadsPartitions {
       scope.every(Self.maintenanceInterval, "silent-writers") { try await engine.endSilentWriters() }
     }
     scope.reportHealth { projections.health }
@@ -77,14 +73,8 @@ package struct ProjectionsFeature: NodeFeature {
         logger.error("closing read models failed", ["cause": .error(error)])
       }
     }
-    var options = ProjectionEngine.Configuration(readModels: models)
-    if let appends {
-      options.appendForwarder = { events, partition, first throws(LogError) in
-        try await appends.forward(events, to: partition, at: first)
-      }
-    }
     let engine = ProjectionEngine(
-      options, log: log, pool: scope.loops.pool, time: scope.time,
+      ProjectionEngine.Configuration(readModels: models), log: log, pool: scope.loops.pool, time: scope.time,
       logger: logger, registry: scope.metrics)
     scope.onStop { _ in
       do {

@@ -88,7 +88,7 @@ package struct SyncConfiguration: ConfigurationSection {
     )
     section.key(
       "partitions", \.partitions, .integer(1...256),
-      "Partitions of the topic sync, among which the spaces are divided. In a cluster with PostgreSQL, different nodes lead them. It cannot be changed once the topic exists."
+      "Partitions of the topic sync, among which the spaces are divided. With the log on Kafka and the tables in PostgreSQL, different nodes lead them. It cannot be changed once the topic exists."
     )
     section.section("blobs", \.blobs, "Storage of file contents.")
     section.section("federation", \.federation, "Federation with other sync servers.")

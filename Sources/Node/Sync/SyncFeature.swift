@@ -57,7 +57,7 @@ package struct SyncFeature: NodeFeature {
     cluster =
       node.isInCluster && !configuration.needsOneNode
       ? (Proposals(of: "sync", context), PresenceExchange(context)) : nil
-    guard cluster != nil, node.sharesTablesInCluster, configuration.partitions > 1 else { return }
+    guard cluster != nil, node.spreadsPartitions else { return }
     context.metrics.gauge(
       "varve_sync_led_partitions", help: "Partitions of the sync server that are assigned to the node."
     ) { [replicator, partitions = configuration.partitions] in

@@ -19,8 +19,8 @@ let forwardedMessageFuzz = FuzzTarget(name: "forwarded-message") { bytes in
     Proposal<SyncCommand>.self, ProposalOutcome<SyncError>.self, ForwardedCall.self,
     ForwardedCall.Outcome.self, HubMessage.self, ClusterReads.Request.self,
     FileOutcome<[ClusterReads.Part]>.self, BlobDirectory.Request.self,
-    FileOutcome<BlobDirectory.Response>.self, ForwardedOperation.self, Session.self, ForwardedAppend.self,
-    ForwardedAppend.Outcome.self, ForwardedOperation.Outcome.self, ForwardedOperation.Lines.self,
+    FileOutcome<BlobDirectory.Response>.self, ForwardedOperation.self, Session.self,
+    ForwardedOperation.Outcome.self, ForwardedOperation.Lines.self,
     FollowerReads.Request.self, FollowerReads.Response.self, ClusterContent.Request.self,
     ClusterContent.Response.self,
   ]

@@ -24,7 +24,6 @@ import Testing
 @Suite struct CallSchemaTests {
   private var methods: [(name: String, request: any Decodable.Type, response: any Decodable.Type)] {
     [
-      ("append", ForwardedAppend.self, ForwardedAppend.Outcome.self),
       ("awaited-stripes", String.self, Int.self),
       ("backup", ByteBuffer.self, Bool.self),
       ("blobs", BlobDirectory.Request.self, FileOutcome<BlobDirectory.Response>.self),

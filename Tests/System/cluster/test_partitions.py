@@ -1,4 +1,5 @@
-"""With several partitions and tables in PostgreSQL, every node decides the commands of some spaces."""
+"""Several partitions and tables in PostgreSQL. On Kafka, every node decides the commands of some spaces. With etcd, the leader
+decides them all."""
 
 import asyncio
 import contextlib
@@ -21,6 +22,7 @@ from ..harness import Node, free_port, wait
 from ..harness.cluster import Cluster, signal_with_etcd
 from ..harness.moments import moment
 from ..harness.postgres import Postgres
+from ..kafka.broker import new_broker
 from ..node.test_history import QUICK, in_postgres, wait_for_trim
 from ..sync.accounts import IdentityProvider
 from .applications import Pusher
@@ -79,8 +81,12 @@ def provider():
         yield provider
 
 
+class OnKafka(Cluster):
+    new_broker = staticmethod(new_broker)
+
+
 @contextlib.contextmanager
-def started(folder, provider, long, fails_over=False):
+def started(folder, provider, long, kind, fails_over=False):
     def settings(node):
         node.link = Link(postgres.port)
         address = postgres.address.replace(str(postgres.port), str(node.link.port))
@@ -92,7 +98,7 @@ def started(folder, provider, long, fails_over=False):
             "projections.changes": ["sync.sync_spaces"],
         }
 
-    with Postgres(folder / "postgres") as postgres, Cluster(folder, 3, settings, fails_over) as cluster:
+    with Postgres(folder / "postgres") as postgres, kind(folder, 3, settings, fails_over) as cluster:
         cluster.issuer, cluster.postgres, cluster.pushers_of_a_partition = provider.url, postgres, 4 if long else 1
         cluster.start()
         for node in cluster.nodes:
@@ -103,13 +109,13 @@ def started(folder, provider, long, fails_over=False):
 
 @pytest.fixture(scope="module")
 def cluster(module_folder, provider, long):
-    with started(module_folder, provider, long, fails_over=True) as cluster:
+    with started(module_folder, provider, long, OnKafka, fails_over=True) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def patient_cluster(folder, provider, long):
-    with started(folder, provider, long) as cluster:
+    with started(folder, provider, long, OnKafka) as cluster:
         yield cluster
 
 
@@ -172,8 +178,26 @@ def test_every_node_decides_for_the_clients_of_all(patient_cluster):
     with pushing(cluster) as go_on:
         go_on(cluster.leader())
     for node in cluster.followers():
-        # On Kafka, a node commits its events itself.
-        assert bool(node.lines("writing a shared partition")) == bool(cluster.brokers) == (forwarded(node, "append") == 0)
+        assert node.lines("writing a shared partition")
+
+
+def test_with_etcd_the_leader_decides_all_partitions_and_so_does_its_successor(folder, provider, long):
+    def batches(node):
+        return sum(value for name, value in node.metrics().items() if "batch_commands_count" in name and '"sync"' in name)
+
+    with started(folder, provider, long, Cluster, fails_over=True) as cluster, pushing(cluster) as go_on:
+        leader, followers = cluster.leader(), cluster.followers()
+        for node in cluster.nodes:
+            go_on(node)
+        assert batches(leader) > 0 and [batches(node) for node in followers] == [0, 0]
+        assert all(forwarded(node, "propose/sync") > 0 for node in followers)
+        assert "varve_sync_led_partitions" not in leader.metrics()
+        leader.kill()
+        for node in followers:
+            go_on(node)
+        leader.launch()
+        cluster.settle()
+        go_on(leader)
 
 
 @pytest.mark.any_engine

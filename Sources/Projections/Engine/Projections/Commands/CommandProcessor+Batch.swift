@@ -143,7 +143,7 @@ extension CommandProcessor {
           refuse(commands, error)
           return nil
         case .log(.remote):
-          // If the leader of the cluster has appended the events after all, they arrive like those of any other node.
+          // If Kafka has committed the events after all, they arrive like those of any other node.
           refuse(commands, error)
           return nil
         default: break
@@ -169,7 +169,7 @@ extension CommandProcessor {
   private func refuse(_ commands: [PendingCommand], _ error: EngineError) {
     let isCertain =
       switch error {
-      // A log that failed to sync may still hold the events after a restart. After a forwarded append, only the
+      // A log that failed to sync may still hold the events after a restart. After an append to Kafka, only the
       // response may be lost.
       case .log(.stopped), .log(.remote): false
       // The other nodes of a cluster may still commit an append that this node has stopped waiting for.

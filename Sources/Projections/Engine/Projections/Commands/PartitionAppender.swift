@@ -46,19 +46,10 @@ struct LocalPartitionAppender: PartitionAppender {
   }
 }
 
-/// A function that asks the leader of the cluster to append events at an offset, and returns the position
-/// after them.
-///
-/// After `LogError.remote` the outcome is unknown. After any other error nothing was appended.
-public typealias AppendForwarder =
-  @Sendable ([Record], PartitionID, LogOffset) async throws(LogError) -> LogOffset
-
-/// A partition that any node of a cluster may lead. On Kafka, that node commits the events itself. With etcd,
-/// a follower passes the events to the leader of the cluster.
+/// A partition on Kafka, to which any node of a cluster may commit events.
 struct ClusterPartitionAppender: PartitionAppender {
   let local: any PartitionAppender
   let log: EventLog
-  let forward: AppendForwarder
 
   var id: PartitionID { local.id }
   var batchBytesMaximum: Int { local.batchBytesMaximum }
@@ -66,9 +57,7 @@ struct ClusterPartitionAppender: PartitionAppender {
 
   func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
     do throws(LogError) {
-      let isShared = try log.partition(id).isWrittenByAllNodes
-      return isShared || log.acceptsAppends
-        ? try await local.append(events, at: first) : try await forward(events, id, first)
+      return try await local.append(events, at: first)
     } catch {
       // The next attempt must see the events that won the conflict, or it would conflict again.
       if case .conflict = error { try await log.passBarrier() }

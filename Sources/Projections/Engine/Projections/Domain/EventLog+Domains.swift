@@ -9,6 +9,11 @@ extension EventLog {
   /// another node, and are all committed.
   var replicated: EventLog? { replica == nil ? nil : self }
 
+  /// True if every node of a cluster may append to a topic, which only Kafka allows.
+  func isWrittenByAllNodes(_ name: TopicName) -> Bool {
+    replica != nil && (try? topic(name))?.partitions.first?.isWrittenByAllNodes == true
+  }
+
   /// Creates a topic, unless it exists.
   public func addTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError) {
     _ = try await topic(name, creating: settings)

@@ -86,7 +86,7 @@ struct PendingEntries {
 
 extension RecordBatch {
   /// A batch of events with timestamps, for consecutive offsets.
-  package init(_ events: [Record], at first: LogOffset) throws(LogError) {
+  fileprivate init(_ events: [Record], at first: LogOffset) throws(LogError) {
     let records = zip(first.value..., events).map {
       StoredRecord(offset: $0, timestamp: $1.timestamp ?? 0, record: $1)
     }

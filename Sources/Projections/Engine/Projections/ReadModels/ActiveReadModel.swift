@@ -20,6 +20,8 @@ final class ActiveReadModel: Sendable {
   let journal: Journal?
   /// The log, if it is part of a cluster.
   let replicated: EventLog?
+  /// True if the nodes of a cluster decide different partitions, and all write these tables.
+  let isSpread: Bool
   /// True if clients use the tables on every node of the cluster.
   let isServedOnFollowers = LockedValue(false)
   /// The id of the projection's topic; nil if its log has no topic ids.
@@ -42,6 +44,7 @@ final class ActiveReadModel: Sendable {
     topicID: UUID?, skips: SkippedEvents, gaps: GapRule, log: EventLog, hasJournal: Bool, time: any TimeSource
   ) throws(EngineError) {
     replicated = log.replicated
+    isSpread = storage.store.isShared && positions.keys.contains { log.isWrittenByAllNodes($0.topic) }
     self.initialEnds = initialEnds
     self.topicID = topicID
     current = LockedValue(storage)

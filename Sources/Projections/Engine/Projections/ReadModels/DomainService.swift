@@ -83,11 +83,9 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     tables.isServedOnFollowers.withLock { $0 = true }
   }
 
-  /// True if the nodes of a cluster lead different partitions. With SQLite they would gain nothing, since
-  /// each node applies all events.
-  public var isSpread: Bool {
-    tables.replicated != nil && tables.store.isShared && tables.partitions.count > 1
-  }
+  /// True if the nodes of a cluster lead different partitions, which takes a log on Kafka and tables in
+  /// PostgreSQL. With SQLite they would gain nothing, since each node applies all events.
+  public var isSpread: Bool { tables.isSpread }
 
   // MARK: Commands
 

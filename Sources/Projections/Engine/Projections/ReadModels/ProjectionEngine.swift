@@ -14,9 +14,6 @@ public final class ProjectionEngine: Sendable {
     public var commandsWaitingMaximum = 4096
     /// The maximum number of queued commands per key.
     public var commandsWaitingPerKeyMaximum = 1024
-    /// A forwarder of appends to the leader. If it is set, a follower in a cluster decides commands too, for
-    /// domains with several partitions and tables in PostgreSQL.
-    public var appendForwarder: AppendForwarder?
 
     public init(readModels: any ReadModels) { self.readModels = readModels }
   }
@@ -144,14 +141,10 @@ public final class ProjectionEngine: Sendable {
     of domain: Decider, _ partitions: [any PartitionAppender], _ source: any EventSource,
     _ tables: ActiveReadModel
   ) -> [CommandProcessor<Decider>] {
-    guard let forward = configuration.appendForwarder, let log = tables.replicated, partitions.count > 1,
-      tables.store.isShared
-    else { return partitions.map { processor(of: domain, $0, source, tables, nil) } }
+    guard tables.isSpread else { return partitions.map { processor(of: domain, $0, source, tables, nil) } }
     let positions = SharedPositions(of: domain, tables.partitions, in: tables.store, time: time)
     return partitions.map {
-      processor(
-        of: domain, ClusterPartitionAppender(local: $0, log: log, forward: forward), source, tables, positions
-      )
+      processor(of: domain, ClusterPartitionAppender(local: $0, log: log), source, tables, positions)
     }
   }
 
@@ -203,8 +196,7 @@ public final class ProjectionEngine: Sendable {
     do throws(EngineError) {
       let check = try await LossCheck(of: projection, in: readModels, against: source)
       try await check.requireAppliedRanges()
-      // All nodes write the tables of a domain with several partitions.
-      if try await !claimTables(), !projection.allowsPartitions || check.partitions.count == 1 {
+      if try await !claimTables(), !log.isWrittenByAllNodes(projection.topic) {
         return try await currentTables(of: projection, check, from: source, on: loop, isObserved: true)
       }
       do {
@@ -410,7 +402,7 @@ public final class ProjectionEngine: Sendable {
   /// Ends the transaction of a hung node on the tables of a partition, once another node waits for its locks.
   /// Every node calls this about once a second, since any node may hang.
   public func endSilentWriters() async throws(DatabaseError) {
-    for service in running.withLock({ $0 }) where service.tables.partitions.count > 1 {
+    for service in running.withLock({ $0 }) where service.tables.isSpread {
       let store = service.tables.store
       if try await store.endSilentWriters(of: "varve_positions", after: Self.silenceMaximum) == 0 { continue }
       logger.warning("ended the transaction of a silent node", ["projection": .string(service.name.text)])
