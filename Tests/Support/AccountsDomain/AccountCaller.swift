@@ -203,10 +203,6 @@ public enum AccountReader {
             row throws(DatabaseError) in try row.take(Int64.self)
           } ?? 0
         }
-      } catch .tooEarly {
-        // The log has failed, and the tables are ahead of it.
-        await Task.yield()
-        continue
       } catch {
         return
       }

@@ -33,7 +33,7 @@ extension CommandProcessor {
     var newestTime: Int64
     /// True if the next command did not fit.
     var isFull = false
-    /// True if the events are in the log, though perhaps not durable yet.
+    /// True if the events are durable in the log.
     var isAppended = false
   }
 
@@ -47,7 +47,7 @@ extension CommandProcessor {
       // Halt before replying. Otherwise a caller could receive the error, find the domain still ready, and
       // have its next command refused too.
       if let lastError { halt(lastError) }
-      deliver(commands)
+      sendReplies(commands)
       let postponed = commands.filter { pending($0).outcome.isPostponed }
       precondition(postponed.count < commands.count, "each round decides at least its first command")
       commands = postponed
@@ -106,15 +106,9 @@ extension CommandProcessor {
         return nil
       } catch {
         switch error {
-        case .log(.conflict(let partition, let expected, let next))
-        where overlapping != nil && next < expected:
-          let error = EngineError.ahead(partition, tables: expected, log: next)
-          refuse(commands, error)
-          return error
         case .log(.conflict(_, _, let next)):
           // Another process has appended events, which must be applied before the commands are decided again.
           do throws(EngineError) {
-            try await awaitSync()
             try await catchUp(through: partition.isShared ? next.value : nil)
           } catch {
             refuse(commands, error)
@@ -189,17 +183,12 @@ extension CommandProcessor {
 
   // MARK: Execution
 
-  /// Decides the commands, applies their events and appends them to the log, in one database transaction. If
-  /// batches overlap, the sync of the log continues after the commit.
+  /// Decides the commands, applies their events and appends them to the log, in one database transaction.
   ///
   /// - Returns: an error if the events are durable but the tables could not be recovered.
   private func attempt(_ commands: [PendingCommand]) async throws(EngineError) -> EngineError? {
-    if let failure = pendingAppends.value.failure { throw .log(failure) }
-    precondition(
-      pendingAppends.value.lost == nil, "nothing is decided on tables with events that the log lacks")
     let follower = follower.value
     var decided = DecidedBatch(next: follower.next, newestTime: follower.newestTime)
-    var batch: BatchInFlight?
     do throws(EngineError) {
       try await follower.store.write(orThrow: EngineError.database) { tables throws(EngineError) in
         decided = DecidedBatch(next: follower.next, newestTime: follower.newestTime)
@@ -211,12 +200,7 @@ extension CommandProcessor {
           throw .database(error)
         }
         if decided.records.isEmpty { return }
-        if let overlapping = self.overlapping {
-          batch = try await self.begin(decided, in: overlapping)
-          decided.isAppended = true
-        } else {
-          try await self.append(&decided, decidingEarlyOn: tables.reader)
-        }
+        try await self.append(&decided, decidingEarlyOn: tables.reader)
         do throws(DatabaseError) {
           try EngineTables.setPosition(self.partition.id, decided.next, tables.writer)
         } catch {
@@ -225,7 +209,6 @@ extension CommandProcessor {
       }
     } catch {
       guard decided.isAppended else { throw error }
-      if let batch { try await abandon(batch) }
       // The events are durable, only the tables lack them.
       logger.warning(
         "read model commit failed, recovering from the log",
@@ -238,13 +221,8 @@ extension CommandProcessor {
     }
     precondition(decided.isAppended, "tables are committed only with events that are in the log")
     metrics.batchCommands.observe(UInt64(commands.count))
-    if let batch {
-      follower.recordAhead(reached: decided.next, time: decided.newestTime)
-      recordCommitted(batch, commands)
-    } else {
-      follower.recordWritten(
-        reached: decided.next, time: decided.newestTime, keepsSubscription: partition.isShared)
-    }
+    follower.recordWritten(
+      reached: decided.next, time: decided.newestTime, keepsSubscription: partition.isShared)
     return nil
   }
 
@@ -288,11 +266,7 @@ extension CommandProcessor {
     batch.next = position
     let hasEarlyVerdicts = commands.contains { pending($0).early != nil }
     var keys: Set<ByteBuffer> = []
-    for (index, command) in commands.enumerated() {
-      // Yield, so that the replies of a batch that has been synced meanwhile are not delayed.
-      if index % Self.commandsPerYield == Self.commandsPerYield - 1, isBatchSynced {
-        await follower.value.store.loop.yield()
-      }
+    for command in commands {
       let pending = pending(command)
       // Commands of one key must stay in order.
       if batch.isFull {
@@ -331,7 +305,7 @@ extension CommandProcessor {
     return .decided(try await domain.decide(pending.command, in: context, reading: tables))
   }
 
-  /// The number of commands between two checks for a synced batch.
+  /// The number of commands between two checks for the end of an append.
   static var commandsPerYield: Int { 8 }
 
   private func repeated(_ earlier: EngineTables.StoredReply) throws(DatabaseError) -> Outcome {

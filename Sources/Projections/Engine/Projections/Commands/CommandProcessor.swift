@@ -16,8 +16,6 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     let waiter: Waiter<CommandResult>
     /// The outcome of the last attempt. Only the processor uses it.
     var outcome = Outcome.postponed
-    /// True if a batch in flight sends the reply.
-    var isInFlight = false
     /// The verdict that was reached while the command was queued, and the position of the tables that the
     /// verdict is based on.
     var early: (verdict: Verdict, position: Int64)?
@@ -79,27 +77,24 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   let lifeCycle: LockedValue<TablesLifeCycle>
   /// Used on the store's event loop only.
   let follower: ThreadConfined<PartitionApplier<Decider>>
-  /// The local partition if batches may overlap; nil if each batch is synced before the next is decided.
-  let overlapping: LocalPartitionAppender?
   let journal: Journal?
   /// The log, if it is part of a cluster.
   let replicated: EventLog?
   /// The positions of the shared tables; nil unless every node of the cluster may decide commands.
   private let sharedPositions: SharedPositions?
-  /// Used on the store's event loop only.
-  let pendingAppends = ThreadConfined(PendingAppends())
+  /// The timer that requests a flush of the journal's pending entries.
+  let flushTimer = LockedValue<Task<Void, Never>?>(nil)
 
   /// The maximum length of a command id.
   static var identifierBytesMaximum: Int { 128 }
 
   init(
     _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionApplier<Decider>,
-    lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, overlaps: Bool, journal: Journal?,
+    lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, journal: Journal?,
     replicated: EventLog? = nil,
     sharedPositions: SharedPositions? = nil, time: any TimeSource, random: any RandomSource, logger: Logger,
     metrics: ProjectionCounts, lastLoss: @escaping @Sendable () -> Int64
   ) {
-    precondition(!overlaps || !partition.isShared, "another writer could take the offsets of unsynced events")
     self.lifeCycle = lifeCycle
     self.domain = domain
     self.partition = partition
@@ -113,7 +108,6 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     self.logger = logger
     self.metrics = metrics
     self.follower = ThreadConfined(follower)
-    overlapping = overlaps ? partition as? LocalPartitionAppender : nil
     state = LockedValue(State(commandQueue: CommandQueue(limits.commandQueue)))
   }
 
@@ -131,7 +125,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       throw .unavailable(.log(.notLeader), isCertain: true)
     }
     let key = domain.key(of: command)
-    let isEarly = overlapping == nil && domain.dependsOnKeyAlone(command)
+    let isEarly = domain.dependsOnKeyAlone(command)
     let answer: CommandResult = await suspend { waiter in
       let pending = Pending(command, id: id, key: key, since: time.monotonic, waiter: waiter)
       let (refusal, idle) = state.withLock { state -> (Failure?, Waiter<Void>?) in
@@ -162,7 +156,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       }
       if !batch.isEmpty { return batch }
       if isClosing { return nil }
-      if hasRemoteEvents || pendingAppends.value.failure != nil { return [] }
+      if hasRemoteEvents { return [] }
       await suspend { (waiter: Waiter<Void>) in
         let mustWait = state.withLock { state in
           if !state.commandQueue.isEmpty || state.isClosing || state.remoteEnd > next || state.mustRecheck {
@@ -195,15 +189,13 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   // MARK: Running
 
   /// Catches up with the log, then processes commands until the processor is closed. Call it on the store's
-  /// event loop. On return the log has synced all accepted commands, unless it has failed: a swap of the
-  /// tables and the next processor read only durable events, and would treat unsynced events as lost.
+  /// event loop.
   func run() async {
     let observing =
       partition.isShared ? follower.value.store.loop.spawn { await self.observeRemoteEnd() } : nil
     await decide()
     do {
       if let journal { try await release(journal) }
-      try await awaitSync()
     } catch {
       // The log reports its own failure.
       logger.debug("syncing log failed", ["cause": .error(error)])
@@ -217,14 +209,11 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     var retryState: RetryState?
     while true {
       do throws(EngineError) {
-        try await appendLost()
-        try await awaitSync()
         try await catchUp()
         retryState = nil
         // The tables are up to date.
         acceptCommands()
         while let batch = await nextBatch() {
-          if let failure = pendingAppends.value.failure, batch.isEmpty { throw .log(failure) }
           if batch.isEmpty { try await applyRemoteEvents() } else { try await process(batch) }
         }
         return
@@ -288,7 +277,6 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// set.
   func applyRemoteEvents() async throws(EngineError) {
     let end = state.withLock { exchange(&$0.mustRecheck, with: false) ? nil : $0.remoteEnd }
-    try await awaitSync()
     try await catchUp(through: end)
   }
 

@@ -29,14 +29,6 @@ struct LocalPartitionAppender: PartitionAppender {
     try await partition.append(events, AppendOptions(expectedNext: first)).next
   }
 
-  /// Appends, and calls `onWritten` once the events are written to the log's file, before the sync.
-  func append(
-    _ events: [Record], at first: LogOffset, onWritten: @escaping @Sendable () -> Void
-  ) async throws(LogError) {
-    try await partition.append(
-      events, AppendOptions(expectedNext: first), onWritten: onWritten)
-  }
-
   func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError) {
     var next = next
     while true {

@@ -15,7 +15,8 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
   case stopped(ProjectionFailure)
   /// The tables contain events that the log does not: they belong to another log, or the log lost its end.
   case ahead(PartitionID, tables: LogOffset, log: LogOffset)
-  /// The tables contain events that the log has not synced yet. No durable event is missing from the log.
+  /// The tables contain events that the log has not synced yet, as those of release 0.1.0 may. No durable
+  /// event is missing from the log.
   case unsynced(PartitionID, tables: LogOffset, log: LogOffset)
   /// The log has lost events, and the projection's tables stay as they are until an operator decides.
   case lost(ProjectionName, EventLoss)
@@ -45,11 +46,6 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
 }
 
 extension EngineError {
-  /// True if the log lacks disk space or descriptors.
-  var isOutOfResources: Bool {
-    if case .log(.stopped(_, let cause)) = self { cause.isOutOfResources } else { false }
-  }
-
   /// True if the disk of the log or of the tables is full.
   public var isOutOfSpace: Bool {
     switch self {

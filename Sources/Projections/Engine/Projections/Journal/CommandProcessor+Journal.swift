@@ -26,10 +26,12 @@ extension CommandProcessor: Journal.Writer {
       return
     }
     metrics.batchCommands.observe(UInt64(commands.count))
-    if pendingAppends.value.flushTimer != nil { return }
-    pendingAppends.value.flushTimer = store.loop.spawn { [self] in
-      do { try await time.sleep(for: journal.flushDelay) } catch { return }
-      recheckLog()
+    flushTimer.withLock { timer in
+      if timer != nil { return }
+      timer = store.loop.spawn { [self] in
+        do { try await time.sleep(for: journal.flushDelay) } catch { return }
+        recheckLog()
+      }
     }
   }
 
@@ -115,7 +117,7 @@ extension CommandProcessor: Journal.Writer {
   /// The caller holds `Journal.writing`.
   private func flushLocked(_ journal: Journal) async throws(EngineError) {
     let follower = follower.value
-    pendingAppends.value.flushTimer.take()?.cancel()
+    flushTimer.withLock { $0.take() }?.cancel()
     // The transaction is committed only if the topic gets exactly its events. Otherwise the tables follow the topic.
     var (isExact, failure) = (false, EngineError?.none)
     do {

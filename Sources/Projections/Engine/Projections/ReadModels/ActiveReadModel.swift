@@ -96,26 +96,7 @@ final class ActiveReadModel: Sendable {
 
   var partitions: [PartitionID] { notifiers.keys.sorted() }
 
-  /// Waits until everything that a snapshot taken before this call can contain is durable.
-  ///
-  /// - Returns: nil on success; a position that the log did not reach if it failed or the task was cancelled.
-  func awaitDurable() async -> ConsistencyToken? {
-    for (partition, notifier) in notifiers {
-      if let ahead = await notifier.awaitDurable() {
-        return ConsistencyToken(partition, next: LogOffset(ahead))
-      }
-    }
-    return nil
-  }
-
-  /// True if the tables contain events that are not durable, or will when their transaction commits.
-  var isAhead: Bool { notifiers.values.contains(where: \.isAhead) }
-
-  /// True if the tables contain events that the log failed to sync. Reads fail then.
-  var isStalled: Bool { notifiers.values.contains(where: \.isStalled) }
-
-  /// Runs a query on a snapshot that includes everything before `position`. Returns once the snapshot's
-  /// content is durable.
+  /// Runs a query on a snapshot that includes everything before `position`.
   func read<Output: Sendable>(
     atLeast position: ConsistencyToken?, timeout: Duration, isBrief: Bool = false, isScan: Bool = false,
     acceptsOutdated: Bool = false,
@@ -144,12 +125,10 @@ final class ActiveReadModel: Sendable {
     }
     while true {
       let store = store
-      let output: Output
       do {
         // Another node may act on the result with tables that it has already rebuilt, so the query checks
         // that no commits were lost.
-        output =
-          store.isShared && (notifiers.count > 1 || isObserved)
+        return store.isShared && (notifiers.count > 1 || isObserved)
           ? try await readChecked(store, body) : try await store.read(isBrief: isBrief, body)
       } catch .closed where store !== self.store {
         // The tables were swapped. The new tables are at least as recent.
@@ -158,9 +137,6 @@ final class ActiveReadModel: Sendable {
         if store === self.store { lifeCycle.note(.database(error)) }
         throw .database(error)
       }
-      guard let missing = await awaitDurable() else { return output }
-      if Task.isCancelled { throw .database(.cancelled) }
-      throw .tooEarly(missing, reached: LogOffset(notifier(missing.partition).next))
     }
   }
 
@@ -234,7 +210,6 @@ final class ActiveReadModel: Sendable {
   /// Puts other tables into use while no writer runs, and returns the former store.
   func replace(with storage: Storage, at positions: Positions) -> Store {
     // In this order, a reader that has waited for one of the new positions cannot get the former tables.
-    for notifier in notifiers.values { notifier.retreat() }
     let former = current.withLock { exchange(&$0, with: storage) }
     lifeCycle.withLock { $0.recordReplacement() }
     lifeCycle.record(storage.isObserved ? .observed : .opened)

@@ -65,10 +65,6 @@ package final class PositionNotifier: Sendable {
 
   private struct State: ~Copyable {
     var next: Int64
-    /// The offset after the last event in the tables, durable or not.
-    var ahead: Int64
-    /// True if the log failed to sync the events before `ahead`.
-    var isStalled = false
     /// The reason why the tables cannot take the newest events of the log.
     var missing: EngineError?
     /// The offset after the events that the tables failed to apply, if it is known.
@@ -87,7 +83,7 @@ package final class PositionNotifier: Sendable {
   private let time: any TimeSource
 
   package init(_ next: Int64, time: any TimeSource) {
-    state = LockedValue(State(next: next, ahead: next))
+    state = LockedValue(State(next: next))
     self.time = time
   }
 
@@ -101,7 +97,6 @@ package final class PositionNotifier: Sendable {
   package func advance(to next: Int64) {
     let reached = state.withLock { state -> [Waiter<Bool>] in
       state.next = max(state.next, next)
-      if state.next >= state.ahead { state.isStalled = false }
       if let end = state.missingEnd, state.next >= end {
         state.missingEnd = nil
         isBehind.store(false, ordering: .releasing)
@@ -135,54 +130,7 @@ package final class PositionNotifier: Sendable {
     isBehind.load(ordering: .acquiring) ? state.withLock { $0.missing } : nil
   }
 
-  // MARK: Tables ahead of the log
-
-  /// Announces events that the log has not synced yet. Call it before the tables are committed, so that every
-  /// reader of the new rows waits for the sync.
-  func recordAhead(_ next: Int64) { state.withLock { $0.ahead = max($0.ahead, next) } }
-
-  /// True if the tables contain events that are not durable, or will when their transaction commits.
-  var isAhead: Bool { state.withLock { $0.ahead > $0.next } }
-
-  /// Marks the events before `ahead` as failed to sync, and wakes their waiters.
-  func stall() { endWaiting { $0.isStalled = true } }
-
-  /// True if the tables contain events that the log failed to sync.
-  var isStalled: Bool { state.withLock { $0.isStalled } }
-
-  /// Resets `ahead`, because the transaction was not committed or the tables were swapped.
-  func retreat() {
-    endWaiting { state in
-      state.ahead = state.next
-      state.isStalled = false
-    }
-  }
-
-  /// Wakes the waiters for events before `ahead`, and then changes the state.
-  private func endWaiting(_ change: (inout State) -> Void) {
-    let waiters = state.withLock { state -> [Waiter<Bool>] in
-      defer { change(&state) }
-      let waiters = state.waiting.filter { $0.value.next <= state.ahead }
-      for serial in waiters.keys { state.waiting[serial] = nil }
-      return waiters.values.map(\.waiter)
-    }
-    for waiter in waiters { waiter.resume(returning: false) }
-  }
-
-  /// Waits until every event in the tables is durable, which takes at most one sync of the log.
-  ///
-  /// - Returns: nil on success; the offset after the last event if the log has failed or the task is
-  /// cancelled.
-  func awaitDurable() async -> Int64? {
-    let (ahead, serial) = state.withLock { state -> (Int64?, UInt64) in
-      if state.next >= state.ahead { return (nil, 0) }
-      state.serial += 1
-      return (state.ahead, state.serial)
-    }
-    guard let ahead else { return nil }
-    if await awaitPosition(serial, until: ahead) { return nil }
-    return state.withLock { $0.next >= $0.ahead } ? nil : ahead
-  }
+  // MARK: Waiting
 
   /// Wakes all waiters, since the tables will not change any more.
   package func close() {
@@ -236,7 +184,6 @@ package final class PositionNotifier: Sendable {
         let immediate = state.withLock { state -> Bool? in
           if state.next >= next { return true }
           if state.isClosed || Task.isCancelled || state.waiting.count >= Self.waitersMaximum { return false }
-          if state.isStalled && next <= state.ahead { return false }
           precondition(state.waiting[serial] == nil, "no waiter replaces another, which would never be woken")
           state.waiting[serial] = Waiting(next: next, waiter: waiter)
           return nil

@@ -164,13 +164,9 @@ public final class ProjectionEngine: Sendable {
     limits.commandQueue.perKey = configuration.commandsWaitingPerKeyMaximum
     if partition.isShared { limits.attemptsMaximum = CommandProcessor<Decider>.Limits.sharedAttemptsMaximum }
     limits.bytesPerBatch = min(limits.bytesPerBatch, partition.batchBytesMaximum)
-    // Overlapping batches need exclusive use. Tables ahead of the log can only be rebuilt, so no other
-    // process may append. And other writers or readers of the tables, such as other nodes or partitions,
-    // could not tell which events are durable.
-    let overlaps = !partition.isShared && !tables.store.isShared && tables.partitions.count == 1
     return CommandProcessor(
       domain, of: partition, following: follower, lifeCycle: tables.lifeCycle, limits: limits,
-      overlaps: overlaps && tables.journal == nil, journal: tables.journal,
+      journal: tables.journal,
       replicated: tables.replicated, sharedPositions: sharedPositions, time: time, random: random,
       logger: logger,
       metrics: metrics.counts(of: domain.name), lastLoss: lastLoss(in: domain.topic))
@@ -181,7 +177,8 @@ public final class ProjectionEngine: Sendable {
   }
 
   /// Opens the current generation of a projection's tables, or creates the first. Tables are rebuilt if they
-  /// are damaged, or if they contain events that the log had not synced at a power failure.
+  /// are damaged, or if they contain events that the log had not synced at a power failure. Only release 0.1.0
+  /// committed such events.
   ///
   /// Throws `LogError.notLeader` if the tables are written by the leader of a cluster, and do not have the
   /// version or schema that this program needs.
@@ -260,8 +257,8 @@ public final class ProjectionEngine: Sendable {
       try positions.require(start: start)
       // Tables ahead of the log must be detected before new events take the same offsets.
       if check.hasAppliedRanges {
-        // The log has every event that it is known to have synced, so only a power failure can have left the
-        // tables ahead.
+        // The log has every event that it is known to have synced, so only a power failure under release 0.1.0
+        // can have left the tables ahead.
         try await source.requireEnds(positions)
       } else if check.topicID != nil {
         try await check.requireEvents(before: positions)
@@ -334,9 +331,9 @@ public final class ProjectionEngine: Sendable {
   }
 
   /// Switches projections to the current generations after a rebuild, by this process or another. Generations
-  /// of another projection version are ignored. If a swap fails, the projection keeps its tables. Tables that are
-  /// damaged, or contain events that the log failed to sync, are rebuilt first. Call it about every second: it also
-  /// records the applied ranges, and in a cluster reads the decisions that an operator has made on another node.
+  /// of another projection version are ignored. If a swap fails, the projection keeps its tables. Damaged tables are
+  /// rebuilt first. Call it about every second: it also records the applied ranges,
+  /// and in a cluster reads the decisions that an operator has made on another node.
   ///
   /// Throws if the current generations cannot be determined.
   public func adoptCurrentTables() async throws(EngineError) {
@@ -372,10 +369,7 @@ public final class ProjectionEngine: Sendable {
     var goal = TablesLifeCycle.Goal.built
     if current == tables.storage.generation {
       await tables.checkPositions()
-      // If the log only lacks disk space or file descriptors, the events are appended again later, and no
-      // rebuild is needed.
-      let isStalled = tables.isStalled && !service.lastErrors.values.contains(where: \.isOutOfResources)
-      goal = isStalled ? .otherRows : .reached
+      goal = .reached
     }
     let lifeCycle = tables.lifeCycle.withLock { $0 }
     var next: Generation

@@ -229,9 +229,6 @@ extension ProjectionEngine {
       ) {
         try await storage.store.copy(to: $0.string)
         try await syncLog(positions.keys)
-        guard let missing = await service.tables.awaitDurable() else { return }
-        throw EngineError.ahead(
-          missing.partition, tables: missing.next, log: LogOffset(positions[missing.partition] ?? 0))
       }
     } catch {
       // A copy reads every page, including pages that no request needs. Unless the damage is recorded, every

@@ -21,7 +21,7 @@ extension ReadModels {
 
   /// Runs a query on the current tables of a projection; nil if there are none yet.
   ///
-  /// - Parameter source: the projection's log, which the tables of a running node may be ahead of by one sync. With a log, the call
+  /// - Parameter source: the projection's log, which may seem to lag the tables of a running node. With a log, the call
   ///   returns the positions too, once the log has synced them.
   package func readCurrent<Output: Sendable>(
     _ projection: some Projection, of source: (any EventSource)? = nil, on loop: EventLoop,

@@ -108,8 +108,8 @@ extension EventSource {
     }
   }
 
-  /// Waits until the log reaches the positions of some tables, since a running node commits its tables before
-  /// the log's sync. Throws `.ahead` after `syncTimeout`.
+  /// Waits until the log reaches the positions of some tables that a running node writes. Release 0.1.0 commits
+  /// its tables before the log's sync, and may be running while this program rebuilds them. Throws `.ahead` after `syncTimeout`.
   func awaitEnds(_ positions: Positions) async throws(EngineError) {
     let time = SystemTime()
     let deadline = time.monotonic.advanced(by: syncTimeout)

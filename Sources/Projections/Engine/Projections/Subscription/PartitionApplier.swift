@@ -216,14 +216,6 @@ final class PartitionApplier<Applied: Projection> {
     advance(reached: reached, time: time)
   }
 
-  /// Like `recordWritten`, for events that the log has not synced yet. The caller advances `notifier` after the
-  /// sync.
-  func recordAhead(reached: Int64, time: Int64) {
-    reader.reset()
-    next = reached
-    newestTime = max(newestTime, time)
-  }
-
   /// Stores the failure at `offset`, and returns the error to throw.
   private func stop(at offset: Int64, cause: String) async throws(EngineError) -> EngineError {
     // The cause may quote the event, and no store accepts a zero byte in a string.

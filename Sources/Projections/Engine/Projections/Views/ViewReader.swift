@@ -87,7 +87,7 @@ package final class ViewReader: Sendable {
     }
   }
 
-  /// Runs `body` on a snapshot, once the log has synced all events that the snapshot contains.
+  /// Runs `body` on a snapshot of the tables.
   package func read<Output: Sendable>(
     _ body: @escaping @Sendable (TableReader, Snapshot) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
@@ -100,10 +100,6 @@ package final class ViewReader: Sendable {
           let stored = try await EngineTables.positions(of: self.tables.partitions, reader)
           if storage.store.isShared && !stored.reaches(known) {
             throw EngineTables.lostCommits(of: self.projection.topic)
-          }
-          if await self.tables.awaitDurable() != nil {
-            throw Task.isCancelled
-              ? .cancelled : .storage(target: "\(self.projection.topic)", reason: "its sync has failed")
           }
           return try await body(reader, Snapshot(generation: storage.generation, positions: stored.tokens))
         }

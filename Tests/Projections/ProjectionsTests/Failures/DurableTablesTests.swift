@@ -11,9 +11,8 @@ import Testing
 @testable import Log
 @testable import Projections
 
-/// Tables that are a batch ahead of the log: reads wait until the batch is durable. If the log loses the
-/// batch, it is appended again, or the tables are rebuilt.
-@Suite("Tables ahead of the log") struct OverlapTests {
+/// Tables commit only events that are durable in the log. Tables that an earlier release left ahead are rebuilt.
+@Suite("Tables and the sync of the log") struct DurableTablesTests {
   private static func position(_ partition: Partition, _ tables: TableReader) async throws(DatabaseError)
     -> Int64
   {
@@ -22,32 +21,21 @@ import Testing
 
   @Test(
     .timeLimit(.minutes(10)))
-  func readsWaitUntilEventsAreDurable() async throws {
+  func tablesAreNeverAheadOfLog() async throws {
     let files = FaultyFileSystem(wrapping: LocalFileSystem(), random: SeededRandom(seed: 1))
     files.faults.add(FaultRule(.slow(.milliseconds(4)), on: [.syncData], of: .containing("accounts")))
     let fixture = try EngineFixture(files: files)
     try await fixture.withAccounts { accounts, log in
       let partition = try log.topic(fixture.topic).partitions[0]
       let isOver = LockedValue(false)
-      // Reads that saw the tables ahead of the log. On a busy machine it takes many commands until there is one.
-      let ahead = LockedValue(0)
-      let accepted = LockedValue(0)
       try await withThrowingTaskGroup(of: Void.self) { group in
-        for reader in 0..<3 {
+        for _ in 0..<3 {
           group.addTask {
             while !isOver.withLock({ $0 }) {
-              if reader == 0 {
-                // Reads without the engine's wait, to see that the tables are ahead.
-                let held = try await accounts.tables.store.read { tables throws(DatabaseError) in
-                  (try await Self.position(partition, tables), partition.extent().end.value)
-                }
-                if held.0 > held.1 { ahead.withLock { $0 += 1 } }
-              } else {
-                let seen = try await accounts.read { tables throws(DatabaseError) in
-                  try await Self.position(partition, tables)
-                }
-                #expect(partition.extent().end.value >= seen)
+              let (stored, durable) = try await accounts.tables.store.read { tables throws(DatabaseError) in
+                (try await Self.position(partition, tables), partition.extent().end.value)
               }
+              #expect(stored <= durable)
               #expect(accounts.positions[0].next <= partition.extent().end)
             }
           }
@@ -55,15 +43,10 @@ import Testing
         try await withThrowingTaskGroup(of: Void.self) { callers in
           for caller in 0..<8 {
             callers.addTask {
-              var number = 0
-              var patience = Patience()
-              while number < 25 || ahead.withLock({ $0 }) == 0 {
-                try patience.check()
+              for number in 0..<25 {
                 let command = try await accounts.submit(.open("\(caller)-\(number)", balance: 1))
                 #expect(partition.extent().end >= command.position.next)
-                number += 1
               }
-              accepted.withLock { [number] in $0 += number }
             }
           }
           try await callers.waitForAll()
@@ -71,13 +54,13 @@ import Testing
         isOver.withLock { $0 = true }
         try await group.waitForAll()
       }
-      #expect(try await accounts.balances().count == accepted.withLock { $0 })
+      #expect(try await accounts.balances().count == 8 * 25)
     }
     #expect(try await fixture.verify().holds)
   }
 
-  /// Opens accounts and then removes the last events from the log, but not from the tables, as a power failure does
-  /// before they are synced.
+  /// Opens accounts and then removes the last events from the log, but not from the tables, as a power failure
+  /// could under release 0.1.0.
   private func loseEnd(_ fixture: EngineFixture, snapshot: Bool) async throws {
     try await fixture.withEngine { engine, _ in
       let accounts = try await engine.open(fixture.domain)
@@ -118,24 +101,11 @@ import Testing
     #expect(try await fixture.verify().holds)
   }
 
-  /// A disk whose slow calls wait until the tables have the batch. If its sync failed earlier, their transaction
-  /// would be rolled back.
-  private static func faultyFiles(_ syncing: LockedValue<DomainService<Accounts>?>) -> FaultyFileSystem {
-    FaultyFileSystem(wrapping: LocalFileSystem(), random: SeededRandom(seed: 1)) { _ in
-      do { try blockUntil { syncing.withLock({ $0 })?.tables.isAhead ?? true } } catch { Issue.record(error) }
-    }
-  }
-
-  /// Makes the log's sync of a batch fail that the tables have already.
-  private func failSync(
-    _ cause: ErrorNumber, _ faulty: FaultyFileSystem, _ accounts: DomainService<Accounts>,
-    _ syncing: LockedValue<DomainService<Accounts>?>
-  ) async throws -> FaultPlan.RuleID {
+  /// Makes the log's sync of the second batch fail.
+  private func failSync(_ cause: ErrorNumber, _ faulty: FaultyFileSystem, _ accounts: DomainService<Accounts>)
+    async throws -> FaultPlan.RuleID
+  {
     try await accounts.submit(.open("first", balance: 1))
-    syncing.withLock { $0 = accounts }
-    let delay = faulty.faults.add(
-      FaultRule(.slow(.seconds(1)), on: [.syncData], of: .containing("accounts")))
-    defer { faulty.faults.remove(delay) }
     let rule = faulty.faults.add(FaultRule(.fail(cause), on: [.syncData], of: .containing("accounts")))
     await #expect {
       try await accounts.submit(.open("second", balance: 2), id: ByteBuffer("second"))
@@ -143,31 +113,24 @@ import Testing
       guard case CommandError<AccountError>.unavailable(_, isCertain: false) = error else { return false }
       return true
     }
-    #expect(accounts.tables.isStalled)
-    await #expect(throws: QueryError.self) { try await accounts.balances() }
+    #expect(try await accounts.balances() == ["first": 1])
     return rule
   }
 
-  @Test(
-    .timeLimit(.minutes(10)))
-  func appendsBatchAgainAfterTransientFailure() async throws {
-    let syncing = LockedValue<DomainService<Accounts>?>(nil)
-    let faulty = Self.faultyFiles(syncing)
+  @Test(.timeLimit(.minutes(10)))
+  func retrySucceedsAfterTransientFailure() async throws {
+    let faulty = FaultyFileSystem(wrapping: LocalFileSystem(), random: SeededRandom(seed: 1))
     let fixture = try EngineFixture(files: faulty)
     try await fixture.withEngine { engine, log in
       let accounts = try await engine.open(fixture.domain)
-      let rule = try await failSync(.noSpace, faulty, accounts, syncing)
+      let rule = try await failSync(.noSpace, faulty, accounts)
       try await engine.adoptCurrentTables()
-      #expect(accounts.tables.isStalled, "a full disk gets no second copy of the tables")
-      let failure = await #expect(throws: EngineError.self) {
-        try await fixture.domain.verification(of: engine.readModels, log, pool: fixture.pool)
-      }
-      #expect(failure?.isOutOfSpace == true, "a verification does not report the events as lost")
+      #expect(try await fixture.domain.verification(of: engine.readModels, log, pool: fixture.pool).holds)
       faulty.faults.remove(rule)
       log.runMaintenance()
-      try await waitUntil { accounts.refusal == nil && !accounts.tables.isStalled }
+      try await waitUntil { engine.failure(of: "accounts") == nil }
       let again = try await accounts.submit(.open("second", balance: 2), id: ByteBuffer("second"))
-      #expect(again.isRepeated && again.position.next == 2)
+      #expect(again.position.next == 2)
       #expect(try await accounts.balances() == ["first": 1, "second": 2])
       #expect(try log.events(of: fixture.topic).count == 2)
     }
@@ -175,19 +138,16 @@ import Testing
     #expect(try await fixture.verify().holds)
   }
 
-  @Test(
-    .timeLimit(.minutes(10)))
-  func replacesTablesAfterPermanentFailure() async throws {
-    let syncing = LockedValue<DomainService<Accounts>?>(nil)
-    let faulty = Self.faultyFiles(syncing)
+  @Test(.timeLimit(.minutes(10)))
+  func keepsTablesAfterPermanentFailure() async throws {
+    let faulty = FaultyFileSystem(wrapping: LocalFileSystem(), random: SeededRandom(seed: 1))
     let fixture = try EngineFixture(files: faulty)
     let log = try await fixture.openLog()
     let engine = ProjectionEngine(
       ProjectionEngine.Configuration(readModels: fixture.directory), log: log, pool: fixture.pool)
     let accounts = try await engine.open(fixture.domain)
-    let rule = try await failSync(.inputOutput, faulty, accounts, syncing)
+    let rule = try await failSync(.inputOutput, faulty, accounts)
     try await engine.adoptCurrentTables()
-    #expect(!accounts.tables.isStalled)
     #expect(try await accounts.balances() == ["first": 1])
     try await engine.close()
     try await log.close()
@@ -198,6 +158,7 @@ import Testing
       #expect(try await accounts.balances().count == events)
       try await accounts.submit(.open("third", balance: 3))
     }
+    #expect(try fixture.directory.generations(of: "accounts").count == 1)
     #expect(try await fixture.verify().holds)
   }
 
