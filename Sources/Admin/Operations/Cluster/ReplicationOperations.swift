@@ -1,5 +1,6 @@
 package import AdminGateway
 import CommandLine
+import Disk
 import Etcd
 import FilesOnCluster
 import HTTP
@@ -45,8 +46,11 @@ package enum ReplicationOperations {
     subject: ["advertise"]
   ) { request, call in
     try call.node.requireStopped()
-    return try await ClusterJoin(call.node.configuration, token: request.token).run(
-      request, on: call.node.loop)
+    let joined = try await ClusterJoin(call.node.configuration, token: request.token).run(
+      as: request.name, advertised: request.advertise, isWitness: request.witness, replaces: request.replace,
+      on: call.node.loop)
+    return ReplicationAPI.Joined(
+      cluster: joined.clusterName, node: joined.nodeName, aside: joined.aside?.string)
   }
 
   package static let transfer = NodeOperation(

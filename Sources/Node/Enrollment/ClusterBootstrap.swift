@@ -4,7 +4,6 @@ import Glibc
 import LibP2P
 import LogReplication
 import Membership
-package import Node
 import Observability
 import Runtime
 import Topology
@@ -127,9 +126,9 @@ package struct ClusterBootstrap: Sendable {
         settings.name, policy: policy, advertised: advertised, nodeName: own.name)
     case .join(let token):
       try ClusterJoin.requireNoData(in: configuration.dataPath)
-      let request = ReplicationAPI.Joining(token: token, advertise: advertised, name: own.name, replace: true)
       do {
-        _ = try await ClusterJoin(configuration, token: token).run(request, on: loop)
+        _ = try await ClusterJoin(configuration, token: token).run(
+          as: own.name, advertised: advertised, replaces: true, on: loop)
       } catch let failure as CommandFailure {
         // The leader refuses while it still counts on the node that had this name.
         return "\(failure)"

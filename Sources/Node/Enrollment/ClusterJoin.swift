@@ -1,18 +1,24 @@
 import CommandLine
 import Crypto
-import Disk
+package import Disk
 import LibP2P
 import LogReplication
 import Membership
-import Node
 import NodeTables
-import Runtime
+package import Runtime
 
 /// Makes a data directory that of a new node in an existing cluster.
 ///
 /// The node's key is stored before the request is sent. So if the response is lost, the next attempt connects with that key,
 /// and needs the invitation no more.
-struct ClusterJoin: Sendable {
+package struct ClusterJoin: Sendable {
+  package struct Outcome: Sendable {
+    package let clusterName: String
+    package let nodeName: String
+    /// The directory with the data that the node had before.
+    package let aside: FilePath?
+  }
+
   /// Long enough for a failover.
   private static let patience = Duration.seconds(15)
   /// The entries of a data directory that has a history of its own.
@@ -24,7 +30,7 @@ struct ClusterJoin: Sendable {
   private let files = LocalFileSystem()
   private let time = SystemTime()
 
-  init(_ configuration: NodeConfiguration, token: String) throws {
+  package init(_ configuration: NodeConfiguration, token: String) throws {
     self.configuration = configuration
     self.token = try JoinToken(parsing: token)
     current = ClusterDirectory(in: configuration.dataPath)
@@ -32,12 +38,15 @@ struct ClusterJoin: Sendable {
   }
 
   /// It blocks between its requests, which does no harm in a command.
-  func run(_ request: ReplicationAPI.Joining, on loop: EventLoop) async throws -> ReplicationAPI.Joined {
+  ///
+  /// - Parameter replaces: true to take the place of an unreachable node with the same name.
+  package func run(
+    as name: String?, advertised: String, isWitness: Bool = false, replaces: Bool, on loop: EventLoop
+  ) async throws -> Outcome {
     let isRepeated = try unfinished.has(.key)
     let key = isRepeated ? try unfinished.key() : try Ed25519.PrivateKey()
     let node = try Roster.Node(
-      id: PeerID(key.publicKey), name: request.name, advertised: request.advertise, isWitness: request.witness
-    )
+      id: PeerID(key.publicKey), name: name, advertised: advertised, isWitness: isWitness)
     guard isRepeated || token.expires > time.wall else {
       throw CommandFailure(
         .data, "the token has expired at \(token.expires)", hint: "`varve cluster token` prints a new one")
@@ -46,7 +55,7 @@ struct ClusterJoin: Sendable {
 
     return try await DataDirectory.withLock(of: configuration.dataPath) {
       var message = JoinRequest()
-      message.replaces = request.replace
+      message.replaces = replaces
       (message.node, message.formerID) = (node.entry, try formerID()?.description ?? "")
       try files.createDirectories(unfinished.path)
       try unfinished.store(key.seed, as: .key)
@@ -64,7 +73,7 @@ struct ClusterJoin: Sendable {
       }
       let aside = try current.exists ? try current.moveAside(Self.history + [ClusterDirectory.name]) : nil
       try unfinished.finish(keys: SharedKey.allCases)
-      return ReplicationAPI.Joined(cluster: leadership.roster.name, node: node.name, aside: aside?.string)
+      return Outcome(clusterName: leadership.roster.name, nodeName: node.name, aside: aside)
     }
   }
 

@@ -1,6 +1,6 @@
 import Backup
 import CommandLine
-import Core
+package import Core
 import Crypto
 import Disk
 import Etcd
@@ -8,14 +8,13 @@ import FileService
 import LibP2P
 import Lifecycle
 import Log
-import LogReplication
+package import LogReplication
 import Membership
-package import Node
 import NodeTables
 import Observability
 import Projections
 package import Runtime
-import Topology
+package import Topology
 
 /// Makes a stopped node the only one of a new cluster, or of a new generation of its cluster. Nothing else creates the key in etcd.
 ///
@@ -39,9 +38,11 @@ package struct ClusterFounding: Sendable {
   // MARK: A new cluster
 
   /// Returns the roster, which has the name of the `cluster` domain if that exists already.
-  func found(_ name: String, policy: ErasureCoding, advertised: String, nodeName: String?) async throws -> (
-    id: UUID, roster: Roster
-  ) {
+  package func found(_ name: String, policy: ErasureCoding, advertised: String, nodeName: String?)
+    async throws -> (
+      id: UUID, roster: Roster
+    )
+  {
     let key = try Ed25519.PrivateKey()
     let node = try Roster.Node(
       id: PeerID(key.publicKey), name: nodeName, advertised: advertised, isWitness: false)
@@ -158,7 +159,7 @@ package struct ClusterFounding: Sendable {
 
   /// Beside a running cluster, the recovered one would be a second leader for the same clients. With an existing etcd it would also
   /// replace the key of the running one.
-  func requireStopped(_ nodes: [Roster.Node]) async throws {
+  package func requireStopped(_ nodes: [Roster.Node]) async throws {
     let address = await Self.firstResponding(of: nodes.map(\.address), on: loop)
     guard let node = nodes.first(where: { $0.address == address }) else { return }
     throw CommandFailure(
@@ -166,7 +167,7 @@ package struct ClusterFounding: Sendable {
       hint: "stop all nodes")
   }
 
-  static func firstResponding(of addresses: [HostPort], on loop: EventLoop) async -> HostPort? {
+  package static func firstResponding(of addresses: [HostPort], on loop: EventLoop) async -> HostPort? {
     await loop.run { () -> HostPort? in
       for address in addresses {
         do {
@@ -226,7 +227,7 @@ package struct ClusterFounding: Sendable {
 
 extension NodeConfiguration {
   /// Throws if a node could not run in a cluster with this configuration on this machine. Returns the address to listen on.
-  func checkForCluster(as node: Roster.Node, on loop: EventLoop) async throws -> IPAddress {
+  package func checkForCluster(as node: Roster.Node, on loop: EventLoop) async throws -> IPAddress {
     try checkCombinations(inCluster: true)
     if cluster.etcd.isSupervised && !isOnKafka {
       do { _ = try EtcdProgram(at: cluster.etcd.program) } catch {

@@ -10,7 +10,6 @@ import Lifecycle
 import Log
 import LogReplication
 import Membership
-package import Node
 import NodeTables
 import Observability
 import Projections
@@ -202,11 +201,10 @@ package struct KafkaEnrollment: Sendable {
       try moveEmptyLogAside()
       try JoinFiles(unfinished).storeFromKafka(received)
     }
-    let request = ReplicationAPI.Joining(
-      token: try token.text(), advertise: node.address.description, name: node.name,
-      replace: configuration.cluster.nodeName != nil)
     do {
-      _ = try await ClusterJoin(configuration, token: request.token).run(request, on: loop)
+      _ = try await ClusterJoin(configuration, token: token.text()).run(
+        as: node.name, advertised: node.address.description, replaces: configuration.cluster.nodeName != nil,
+        on: loop)
     } catch let failure as CommandFailure where [.data, .unavailable].contains(failure.code) {
       throw ReplicationError("joining \(value.roster.name(of: value.leader.node)) failed: \(failure)")
     }
