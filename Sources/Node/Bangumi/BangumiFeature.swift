@@ -26,17 +26,17 @@ struct BangumiTablesFeature: NodeFeature {
   }
 
   private let policy: BangumiPolicy
-  private let isShared: Bool
+  private let hasOtherWriters: Bool
   private let proposals: Proposals<BangumiDomain>?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     policy = try configuration.bangumi.policy()
-    isShared = configuration.capturesBangumi
+    hasOtherWriters = configuration.capturesBangumi
     proposals = configuration.servesBangumiOnFollowers ? Proposals(of: "catalogue", context) : nil
   }
 
   func start(_ scope: FeatureScope) async throws -> DomainService<BangumiDomain> {
-    let domain = try await scope.open(try BangumiDomain(policy), isShared: isShared)
+    let domain = try await scope.open(try BangumiDomain(policy), hasOtherWriters: hasOtherWriters)
     try await proposals?.connect(domain, scope)
     return domain
   }

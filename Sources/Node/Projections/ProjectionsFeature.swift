@@ -96,7 +96,7 @@ extension OpenProjections {
   package func openVolumeMap() async throws -> Bool {
     let domain = try VolumesDomain()
     guard canOpen(domain) else { return false }
-    _ = try await open(domain, isShared: true)
+    _ = try await open(domain, hasOtherWriters: true)
     return true
   }
 }
@@ -104,11 +104,11 @@ extension OpenProjections {
 extension FeatureScope {
   /// Opens a domain for this feature. While that fails the feature waits, and the rest of the node runs without it.
   ///
-  /// - Parameter isShared: true if a capture or an import may append to its topic.
-  package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
+  /// - Parameter hasOtherWriters: true if a capture or an import may append to its topic.
+  package func open<Decider: Domain>(_ domain: Decider, hasOtherWriters: Bool = false) async throws
     -> DomainService<Decider>
   {
-    let service = try await require(domain) { try await $0.open(domain, isShared: isShared) }
+    let service = try await require(domain) { try await $0.open(domain, hasOtherWriters: hasOtherWriters) }
     // The tables may still lack the last events of the former leader. They catch up at the end of a pause.
     if features.isInCluster { try await whenLeading { try await service.withCommandsPaused {} } }
     return service

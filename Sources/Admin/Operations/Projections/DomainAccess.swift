@@ -87,7 +87,7 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     }
     _ = try await node.log(mayCreate: true)
     // A running node may have a capture or an import that appends to the topic, although none of its features needs the tables.
-    return try await node.running(ProjectionsFeature.self).open(domain, isShared: node.serving != nil)
+    return try await node.running(ProjectionsFeature.self).open(domain, hasOtherWriters: node.serving != nil)
   }
 
   /// Runs a long query that may block its thread, on a connection and threads of its own. Tables that nobody keeps up to date are

@@ -38,11 +38,11 @@ package final class OpenProjections: Sendable {
 
   /// Opens a domain.
   ///
-  /// - Parameter isShared: true if a capture or an import may append to its topic.
-  package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
+  /// - Parameter hasOtherWriters: true if a capture or an import may append to its topic.
+  package func open<Decider: Domain>(_ domain: Decider, hasOtherWriters: Bool = false) async throws
     -> DomainService<Decider>
   {
-    try await service(domain) { try await engine.open(domain, isShared: isShared) }
+    try await service(domain) { try await engine.open(domain, hasOtherWriters: hasOtherWriters) }
   }
 
   /// Opens a projection without commands.

@@ -179,7 +179,7 @@ struct PostgresFailureTests {
   }
 
   @Test(arguments: transientStates)
-  func followerSurvivesTransientError(_ state: String) async throws {
+  func applierSurvivesTransientError(_ state: String) async throws {
     let server = try FaultTestServer.shared.get()
     let fixture = try EngineFixture(.postgres, server: server)
     try await fixture.withEngine { engine, _ in
@@ -194,7 +194,7 @@ struct PostgresFailureTests {
       try await accounts.submit(.open("b", balance: 0))
       try await accounts.submit(.move(from: "a", to: "b", cents: 7))
       try await waitUntil { try server.psql("SELECT is_called FROM \(schema).strikes") != "f" }
-      // A later event must not make the follower skip the failed one.
+      // A later event must not make the applier skip the failed one.
       let last = try await accounts.submit(.move(from: "a", to: "b", cents: 5))
       #expect(try await totals.totals(atLeast: last.position) == ["a": 12])
     }

@@ -62,7 +62,7 @@ private struct HeldAccounts: Domain {
 
     var id: PartitionID { base.id }
     var batchBytesMaximum: Int { base.batchBytesMaximum }
-    var isShared: Bool { true }
+    var hasOtherWriters: Bool { true }
 
     func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
       if domain.appends.withLock({ exchange(&$0, with: $0 + 1) }) == 0 {
@@ -87,7 +87,7 @@ private struct HeldAccounts: Domain {
     let fixture = try EngineFixture(kind, time: ManualTime())
     let domain = HeldAccounts(base: fixture.domain)
     let outcomes = try await fixture.withEngine { engine, log in
-      let accounts = try await engine.open(domain, isShared: true)
+      let accounts = try await engine.open(domain, hasOtherWriters: true)
       // Tasks of one loop queue their commands in order.
       func open(_ account: String) -> Task<String, Never> {
         Task(executorPreference: accounts.tables.loop) {

@@ -74,7 +74,7 @@ import Testing
   }
 
   @Test(arguments: StoreKind.tested)
-  func followerAndWaitingReadsContinueAfterSwap(_ kind: StoreKind) async throws {
+  func applierAndWaitingReadsContinueAfterSwap(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withEngine { engine, log in
       let accounts = try await engine.open(fixture.domain)

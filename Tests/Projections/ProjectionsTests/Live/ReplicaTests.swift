@@ -12,7 +12,7 @@ import Testing
 @Suite("Following projections") struct ReplicaTests {
   @Test(
     arguments: StoreKind.tested)
-  func followerAppliesPastAndNewEvents(_ kind: StoreKind) async throws {
+  func projectionAppliesPastAndNewEvents(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
     try await fixture.withEngine { engine, _ in
       let accounts = try await engine.open(fixture.domain)

@@ -40,7 +40,7 @@ extension CommandProcessor {
   /// Decides all commands of a batch and sends their replies. Throws if the processor cannot continue.
   func process(_ batch: [PendingCommand]) async throws(EngineError) {
     precondition(
-      EventLoop.current === follower.value.store.loop, "the follower is confined to the store's loop")
+      EventLoop.current === applier.value.store.loop, "the applier is confined to the store's loop")
     var commands = batch
     while !commands.isEmpty {
       let lastError = await resolve(commands)
@@ -100,7 +100,7 @@ extension CommandProcessor {
     while true {
       attempts += 1
       do throws(EngineError) {
-        if partition.isShared || journal != nil { try await applyRemoteEvents() }
+        if partition.hasOtherWriters || journal != nil { try await applyRemoteEvents() }
         guard let journal else { return try await attempt(commands) }
         try await attempt(commands, through: journal)
         return nil
@@ -109,7 +109,7 @@ extension CommandProcessor {
         case .log(.conflict(_, _, let next)):
           // Another process has appended events, which must be applied before the commands are decided again.
           do throws(EngineError) {
-            try await catchUp(through: partition.isShared ? next.value : nil)
+            try await catchUp(through: partition.hasOtherWriters ? next.value : nil)
           } catch {
             refuse(commands, error)
             return error
@@ -187,11 +187,11 @@ extension CommandProcessor {
   ///
   /// - Returns: an error if the events are durable but the tables could not be recovered.
   private func attempt(_ commands: [PendingCommand]) async throws(EngineError) -> EngineError? {
-    let follower = follower.value
-    var decided = DecidedBatch(next: follower.next, newestTime: follower.newestTime)
+    let applier = applier.value
+    var decided = DecidedBatch(next: applier.next, newestTime: applier.newestTime)
     do throws(EngineError) {
-      try await follower.store.write(orThrow: EngineError.database) { tables throws(EngineError) in
-        decided = DecidedBatch(next: follower.next, newestTime: follower.newestTime)
+      try await applier.store.write(orThrow: EngineError.database) { tables throws(EngineError) in
+        decided = DecidedBatch(next: applier.next, newestTime: applier.newestTime)
         do throws(DatabaseError) {
           try await self.decide(commands, into: &decided, tables)
           // Database errors must surface before the events are durable.
@@ -221,8 +221,8 @@ extension CommandProcessor {
     }
     precondition(decided.isAppended, "tables are committed only with events that are in the log")
     metrics.batchCommands.observe(UInt64(commands.count))
-    follower.recordWritten(
-      reached: decided.next, time: decided.newestTime, keepsSubscription: partition.isShared)
+    applier.recordWritten(
+      reached: decided.next, time: decided.newestTime, keepsSubscription: partition.hasOtherWriters)
     return nil
   }
 
@@ -245,7 +245,7 @@ extension CommandProcessor {
   /// Applies a durable batch whose database transaction failed.
   private func recoverTables(through end: Int64) async -> EngineError? {
     do throws(EngineError) {
-      try await follower.value.catchUp()
+      try await applier.value.catchUp()
       return nil
     } catch {
       logger.error(
@@ -254,7 +254,7 @@ extension CommandProcessor {
       // Halting keeps commands from being decided on outdated tables, and lets the callers of this batch see
       // why the tables lack its events.
       halt(error)
-      follower.value.notifier.recordMissing(before: end, because: error)
+      applier.value.notifier.recordMissing(before: end, because: error)
       return error
     }
   }
@@ -262,7 +262,7 @@ extension CommandProcessor {
   func decide(
     _ commands: [PendingCommand], into batch: inout DecidedBatch, _ tables: Tables
   ) async throws(DatabaseError) {
-    let position = try await follower.value.lockPosition(in: tables)
+    let position = try await applier.value.lockPosition(in: tables)
     batch.next = position
     let hasEarlyVerdicts = commands.contains { pending($0).early != nil }
     var keys: Set<ByteBuffer> = []

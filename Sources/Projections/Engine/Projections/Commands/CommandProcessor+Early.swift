@@ -18,7 +18,7 @@ extension CommandProcessor {
   /// cannot be committed.
   func append(_ batch: inout DecidedBatch, decidingEarlyOn tables: TableReader) async throws(EngineError) {
     let early = EarlyDecisions(on: tables, notBefore: batch.newestTime)
-    let deciding = follower.value.store.loop.spawn { [self] in await decide(early) }
+    let deciding = applier.value.store.loop.spawn { [self] in await decide(early) }
     let (records, first) = (batch.records, LogOffset(batch.next - Int64(batch.records.count)))
     let outcome = await Result { () async throws(LogError) in try await partition.append(records, at: first) }
     early.isOver = true
@@ -42,7 +42,7 @@ extension CommandProcessor {
       }
       // SQLite never suspends the task, so without a yield the task would not notice the end of the append.
       if early.verdicts.count.isMultiple(of: Self.commandsPerYield) {
-        await follower.value.store.loop.yield()
+        await applier.value.store.loop.yield()
       }
     }
   }

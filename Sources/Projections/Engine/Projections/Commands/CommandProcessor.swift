@@ -76,7 +76,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// The state of the tables. No command is decided on damaged tables, because its events could be wrong.
   let lifeCycle: LockedValue<TablesLifeCycle>
   /// Used on the store's event loop only.
-  let follower: ThreadConfined<PartitionApplier<Decider>>
+  let applier: ThreadConfined<PartitionApplier<Decider>>
   let journal: Journal?
   /// The log, if it is part of a cluster.
   let replicated: EventLog?
@@ -89,7 +89,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   static var identifierBytesMaximum: Int { 128 }
 
   init(
-    _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionApplier<Decider>,
+    _ domain: Decider, of partition: any PartitionAppender, applier: PartitionApplier<Decider>,
     lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, journal: Journal?,
     replicated: EventLog? = nil,
     sharedPositions: SharedPositions? = nil, time: any TimeSource, random: any RandomSource, logger: Logger,
@@ -107,7 +107,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     self.lastLoss = lastLoss
     self.logger = logger
     self.metrics = metrics
-    self.follower = ThreadConfined(follower)
+    self.applier = ThreadConfined(applier)
     state = LockedValue(State(commandQueue: CommandQueue(limits.commandQueue)))
   }
 
@@ -146,7 +146,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// and nil once the processor is closed and the queue empty.
   private func nextBatch() async -> [PendingCommand]? {
     while true {
-      let next = follower.value.next
+      let next = applier.value.next
       let (batch, hasRemoteEvents, isClosing) = state.withLock { state in
         state.earlyCommands = []
         return (
@@ -192,7 +192,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// event loop.
   func run() async {
     let observing =
-      partition.isShared ? follower.value.store.loop.spawn { await self.observeRemoteEnd() } : nil
+      partition.hasOtherWriters ? applier.value.store.loop.spawn { await self.observeRemoteEnd() } : nil
     await decide()
     do {
       if let journal { try await release(journal) }
@@ -202,7 +202,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     }
     observing?.cancel()
     await observing?.value
-    if sharedPositions != nil { await follower.value.store.disconnectWriter() }
+    if sharedPositions != nil { await applier.value.store.disconnectWriter() }
   }
 
   private func decide() async {
@@ -229,11 +229,11 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   private func observeRemoteEnd() async {
     while !Task.isCancelled {
       do {
-        try await partition.observeEnd(from: LogOffset(follower.value.next)) { end in
+        try await partition.observeEnd(from: LogOffset(applier.value.next)) { end in
           // The tables already contain the processor's own events.
           let idle = state.withLock { state -> Waiter<Void>? in
             state.remoteEnd = max(state.remoteEnd, end.value)
-            if end.value <= follower.value.next { return nil }
+            if end.value <= applier.value.next { return nil }
             defer { state.idle = nil }
             return state.idle
           }
@@ -263,7 +263,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// Catches up with the log for the first time. Afterwards `run` takes over on the store's event loop.
   func begin() async {
     journal?.writer.withLock { $0 = self }
-    await follower.value.store.loop.run { [self] in
+    await applier.value.store.loop.run { [self] in
       do throws(EngineError) {
         try await catchUp()
       } catch {
@@ -283,13 +283,13 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// Applies events up to `end`, or to the end of the log. If that fails, queries are refused, since the
   /// events that the tables lack may have been acknowledged.
   func catchUp(through end: Int64? = nil) async throws(EngineError) {
-    let follower = follower.value
+    let applier = applier.value
     do throws(EngineError) {
       if let journal { return try await catchUp(through: end, with: journal) }
       if let sharedPositions { return try await catchUp(through: end ?? .max, after: sharedPositions) }
-      if let end { try await follower.catchUp(through: end) } else { try await follower.catchUp() }
+      if let end { try await applier.catchUp(through: end) } else { try await applier.catchUp() }
     } catch {
-      if await follower.lacksEvents(after: error) { follower.notifier.recordMissing(because: error) }
+      if await applier.lacksEvents(after: error) { applier.notifier.recordMissing(because: error) }
       throw error
     }
   }
@@ -297,18 +297,18 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// Waits briefly for the node that appended the events to apply them to the shared tables, and then applies
   /// any that remain.
   private func catchUp(through end: Int64, after others: SharedPositions) async throws(EngineError) {
-    let (follower, id) = (follower.value, partition.id)
+    let (applier, id) = (applier.value, partition.id)
     // A conflict may name records that will never be committed.
-    let end = min(end, try await follower.source.ends(of: [id])[id]?.value ?? 0)
-    if follower.next < end {
-      do { follower.recordApplied(before: try await others.wait(for: end, in: id)) } catch {
+    let end = min(end, try await applier.source.ends(of: [id])[id]?.value ?? 0)
+    if applier.next < end {
+      do { applier.recordApplied(before: try await others.wait(for: end, in: id)) } catch {
         throw .database(error)
       }
       // Another node writes this partition now, so this node can close its writing connection.
-      await follower.store.disconnectWriter()
-      try await follower.catchUp(through: end)
+      await applier.store.disconnectWriter()
+      try await applier.catchUp(through: end)
     }
-    follower.notifier.recordCaughtUp()
+    applier.notifier.recordCaughtUp()
   }
 
   /// Rejects commands until a retry is due; false if the processor is closed.
@@ -335,13 +335,13 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     while true {
       if state.withLock({ $0.isClosing }) { return false }
       await pause(for: retryState.delay)
-      if retryState.mayTryAgain(skips: follower.value.skips) { return true }
+      if retryState.mayTryAgain(skips: applier.value.skips) { return true }
     }
   }
 
   /// Sleeps, or returns early if the processor is closed.
   private func pause(for delay: Duration) async {
-    let pause = follower.value.store.loop.spawn { [time] in
+    let pause = applier.value.store.loop.spawn { [time] in
       do throws(CancellationError) {
         try await time.sleep(for: delay)
       } catch {

@@ -6,7 +6,7 @@ public protocol PartitionAppender: Sendable {
   /// The maximum size of an append, in bytes.
   var batchBytesMaximum: Int { get }
   /// True if other nodes or a capture append too, so that the processor has to track their events.
-  var isShared: Bool { get }
+  var hasOtherWriters: Bool { get }
   /// Appends events durably as one batch if the next offset is `first`, and throws `LogError.conflict`
   /// otherwise.
   ///
@@ -20,7 +20,7 @@ public protocol PartitionAppender: Sendable {
 /// A partition of this process's log.
 struct LocalPartitionAppender: PartitionAppender {
   let partition: Partition
-  let isShared: Bool
+  let hasOtherWriters: Bool
 
   var id: PartitionID { partition.id }
   var batchBytesMaximum: Int { partition.settings.batchBytesMaximum }
@@ -45,7 +45,7 @@ struct ClusterPartitionAppender: PartitionAppender {
 
   var id: PartitionID { local.id }
   var batchBytesMaximum: Int { local.batchBytesMaximum }
-  var isShared: Bool { true }
+  var hasOtherWriters: Bool { true }
 
   func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
     do throws(LogError) {

@@ -55,8 +55,8 @@ extension EventLog {
   }
 
   /// Returns the partitions of a topic, in order, for conditional appends.
-  func appenders(of name: TopicName, isShared: Bool) throws(LogError) -> [any PartitionAppender] {
-    try topic(name).partitions.map { LocalPartitionAppender(partition: $0, isShared: isShared) }
+  func appenders(of name: TopicName, hasOtherWriters: Bool) throws(LogError) -> [any PartitionAppender] {
+    try topic(name).partitions.map { LocalPartitionAppender(partition: $0, hasOtherWriters: hasOtherWriters) }
   }
 }
 

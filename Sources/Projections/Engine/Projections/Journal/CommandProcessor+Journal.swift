@@ -6,7 +6,7 @@ import Runtime
 
 /// The path of commands through a `Journal`.
 extension CommandProcessor: Journal.Writer {
-  var store: Store { follower.value.store }
+  var store: Store { applier.value.store }
 
   /// Decides the commands in the open transaction, and appends their events to the journal.
   func attempt(_ commands: [PendingCommand], through journal: Journal) async throws(EngineError) {
@@ -16,7 +16,7 @@ extension CommandProcessor: Journal.Writer {
       try await flushLocked(journal)
     }
     let newest = journal.pending.withLock { $0.all.last?.entry.batch.header.maxTimestamp }
-    var decided = DecidedBatch(next: journal.end, newestTime: newest ?? follower.value.newestTime)
+    var decided = DecidedBatch(next: journal.end, newestTime: newest ?? applier.value.newestTime)
     try await write(commands, as: &decided, to: journal)
     if decided.records.isEmpty {
       if let replicated { try await confirm(decided, in: replicated) }
@@ -62,8 +62,8 @@ extension CommandProcessor: Journal.Writer {
   }
 
   func apply(_ entries: [JournalEntry], to tables: Tables) async throws(DatabaseError) {
-    let follower = follower.value
-    var events = EventBatch<Decider.Event>(from: try await follower.lockPosition(in: tables))
+    let applier = applier.value
+    var events = EventBatch<Decider.Event>(from: try await applier.lockPosition(in: tables))
     var reader = EventReader<Decider.Event>(partition.id, gaps: .passAll)
     for entry in entries where entry.next > events.next {
       if entry.first <= events.next { reader.read(entry.batch, into: &events) }
@@ -71,7 +71,7 @@ extension CommandProcessor: Journal.Writer {
         throw .storage(target: "\(partition.id)", reason: "the tables cannot take the event \(events.next)")
       }
     }
-    try await follower.applier.apply(events, events.first..<events.next, skips: follower.skips, to: tables)
+    try await applier.eventApplier.apply(events, events.first..<events.next, skips: applier.skips, to: tables)
     try EngineTables.setPosition(partition.id, events.next, tables.writer)
   }
 
@@ -97,7 +97,7 @@ extension CommandProcessor: Journal.Writer {
   func catchUp(through end: Int64?, with journal: Journal) async throws(EngineError) {
     await journal.writing.lock()
     defer { journal.writing.unlock() }
-    if end ?? .max > follower.value.next || journal.needsLoading { try await flushLocked(journal) }
+    if end ?? .max > applier.value.next || journal.needsLoading { try await flushLocked(journal) }
   }
 
   /// Flushes for the last time. Entries that stay pending are left to the next processor.
@@ -116,7 +116,7 @@ extension CommandProcessor: Journal.Writer {
 
   /// The caller holds `Journal.writing`.
   private func flushLocked(_ journal: Journal) async throws(EngineError) {
-    let follower = follower.value
+    let applier = applier.value
     flushTimer.withLock { $0.take() }?.cancel()
     // The transaction is committed only if the topic gets exactly its events. Otherwise the tables follow the topic.
     var (isExact, failure) = (false, EngineError?.none)
@@ -124,7 +124,7 @@ extension CommandProcessor: Journal.Writer {
       let loads = journal.needsLoading
       if loads { try await journal.load() }
       if journal.hasPendingEvents && journal.log.acceptsAppends {
-        let continuesTopic = journal.topic.nextOffset.value == follower.next
+        let continuesTopic = journal.topic.nextOffset.value == applier.next
         try await journal.appendToTopic()
         isExact = continuesTopic && !loads
       }
@@ -133,16 +133,16 @@ extension CommandProcessor: Journal.Writer {
     }
     await journal.transactionMutex.lock()
     defer {
-      journal.pending.withLock { $0.remove(before: follower.next) }
+      journal.pending.withLock { $0.remove(before: applier.next) }
       journal.transactionMutex.unlock()
     }
     if try await journal.endTransaction(commits: isExact), isExact,
       let last = journal.pending.withLock({ $0.all.last?.entry })
     {
-      follower.recordWritten(
+      applier.recordWritten(
         reached: last.next, time: last.batch.header.maxTimestamp, keepsSubscription: false)
     } else {
-      try await follower.catchUp()
+      try await applier.catchUp()
     }
     if let failure { throw failure }
   }

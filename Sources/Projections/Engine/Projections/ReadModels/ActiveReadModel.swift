@@ -225,11 +225,11 @@ final class ActiveReadModel: Sendable {
     let (skips, gaps, time) = (skips, gaps, time)
     for (partition, position) in reached {
       reached[partition] = try await loop.run { () throws(EngineError) in
-        let follower = PartitionApplier(
+        let applier = PartitionApplier(
           EventApplier(projection: projection, partition: partition), into: store, from: source,
           skips: skips, gaps: gaps, notifier: PositionNotifier(position, time: time), time: time)
-        try await follower.catchUp()
-        return follower.next
+        try await applier.catchUp()
+        return applier.next
       }
     }
     return reached

@@ -62,15 +62,15 @@ public final class ProjectionEngine: Sendable {
   /// Opens a domain, and creates its topic if that is missing. On return its tables have caught up with the log, and it accepts
   /// commands. On a follower in a cluster the topic must exist, and commands are refused until the node leads.
   ///
-  /// - Parameter isShared: true if another writer, such as a capture, appends to the topic of the domain.
+  /// - Parameter hasOtherWriters: true if another writer, such as a capture, appends to the topic of the domain.
   public func open<Decider: Domain>(
-    _ domain: Decider, isShared: Bool = false
+    _ domain: Decider, hasOtherWriters: Bool = false
   ) async throws(EngineError) -> DomainService<Decider> {
     try await log.prepareTopic(of: domain)
     let appenders: [any PartitionAppender]
     // To the tables of a follower, the leader is one more process that appends.
-    let isShared = isShared || log.replicated != nil
-    do { appenders = try log.appenders(of: domain.topic, isShared: isShared) } catch {
+    let hasOtherWriters = hasOtherWriters || log.replicated != nil
+    do { appenders = try log.appenders(of: domain.topic, hasOtherWriters: hasOtherWriters) } catch {
       throw .log(error)
     }
     let tables = try await openTables(of: domain)
@@ -122,7 +122,7 @@ public final class ProjectionEngine: Sendable {
     to domain: Decider, _ decide: (Baseline?, [Decider.Event]) async throws -> NewEvent<Decider.Event>
   ) async throws {
     precondition(domain.needsCompleteTopic && !domain.allowsPartitions, "the first partition has all events")
-    let partition = try log.appenders(of: domain.topic, isShared: false)[0]
+    let partition = try log.appenders(of: domain.topic, hasOtherWriters: false)[0]
     var reader = EventBatchReader<Decider.Event>(partition.id, of: log.events, gaps: .passAll)
     let baseline = try await Baseline.current(of: domain.topic, in: log.events)
     var past = EventBatch<Decider.Event>(from: baseline?.positions[partition.id] ?? 0)
@@ -155,17 +155,19 @@ public final class ProjectionEngine: Sendable {
     // A transaction stays open during its append, so each partition gets its own connection and does not
     // block the other partitions.
     let store = sharedPositions == nil ? tables.store : tables.store.withOwnWriter()
-    let follower = PartitionApplier(
+    let applier = PartitionApplier(
       EventApplier(projection: domain, partition: partition.id), into: store,
       from: source, skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition.id),
       time: time)
     var limits = CommandProcessor<Decider>.Limits()
     limits.commandQueue.total = configuration.commandsWaitingMaximum
     limits.commandQueue.perKey = configuration.commandsWaitingPerKeyMaximum
-    if partition.isShared { limits.attemptsMaximum = CommandProcessor<Decider>.Limits.sharedAttemptsMaximum }
+    if partition.hasOtherWriters {
+      limits.attemptsMaximum = CommandProcessor<Decider>.Limits.sharedAttemptsMaximum
+    }
     limits.bytesPerBatch = min(limits.bytesPerBatch, partition.batchBytesMaximum)
     return CommandProcessor(
-      domain, of: partition, following: follower, lifeCycle: tables.lifeCycle, limits: limits,
+      domain, of: partition, applier: applier, lifeCycle: tables.lifeCycle, limits: limits,
       journal: tables.journal,
       replicated: tables.replicated, sharedPositions: sharedPositions, time: time, random: random,
       logger: logger,

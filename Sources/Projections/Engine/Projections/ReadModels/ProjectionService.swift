@@ -31,16 +31,16 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
 
   /// Starts a `PartitionApplier` per partition, on the current tables.
   func start() async {
-    precondition(tasks.withLock { $0.isEmpty }, "the followers of the former tables have ended")
+    precondition(tasks.withLock { $0.isEmpty }, "the appliers of the former tables have ended")
     failures.withLock { $0 = [:] }
     if tables.isObserved { return tasks.withLock { $0 = tables.startObserving(projection) } }
     for partition in tables.partitions {
-      let follower = ThreadConfined(
+      let applier = ThreadConfined(
         // Used on the store's loop only, by its own task.
         PartitionApplier(
           EventApplier(projection: projection, partition: partition), into: tables.store, from: source,
           skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition), time: time))
-      let task = tables.loop.spawn { [self] in await follow(follower.value) }
+      let task = tables.loop.spawn { [self] in await follow(applier.value) }
       tasks.withLock { $0.append(task) }
     }
   }
@@ -55,19 +55,19 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
   }
 
   /// Applies events as they arrive, until the task is cancelled.
-  private func follow(_ follower: PartitionApplier<Followed>) async {
+  private func follow(_ applier: PartitionApplier<Followed>) async {
     var retryState: RetryState?
     while !Task.isCancelled {
       do {
         while true {
-          let before = follower.next
+          let before = applier.next
           // While recovering, do not wait for new events, or the failure would stay reported on an idle
           // topic.
-          let isRecovering = retryState != nil || follower.notifier.causeOfMissing != nil
-          _ = try await follower.applyNext(waiting: !isRecovering)
+          let isRecovering = retryState != nil || applier.notifier.causeOfMissing != nil
+          _ = try await applier.applyNext(waiting: !isRecovering)
           retryState = nil
-          metrics.events.increment(by: UInt64(max(0, follower.next - before)))
-          failures.withLock { $0[follower.partition] = nil }
+          metrics.events.increment(by: UInt64(max(0, applier.next - before)))
+          failures.withLock { $0[applier.partition] = nil }
         }
       } catch {
         if Task.isCancelled { return }
@@ -76,9 +76,9 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
         // Readers that need these events wait for a position. Other readers can use the tables meanwhile.
         case .stopped, .database: break
         default:
-          if await follower.lacksEvents(after: error) { follower.notifier.recordMissing(because: error) }
+          if await applier.lacksEvents(after: error) { applier.notifier.recordMissing(because: error) }
         }
-        failures.withLock { $0[follower.partition] = error }
+        failures.withLock { $0[applier.partition] = error }
         tables.lifeCycle.note(error)
         var next = RetryState(error, after: retryState)
         if next.isNewCause {
@@ -86,7 +86,7 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
           logger.error(
             "projection stopped",
             [
-              "projection": .string(name.text), "partition": .string(follower.partition.description),
+              "projection": .string(name.text), "partition": .string(applier.partition.description),
               "cause": .error(error),
             ])
         }

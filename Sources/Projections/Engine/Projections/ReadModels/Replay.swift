@@ -79,13 +79,13 @@ public struct Replay<Replayed: Projection>: Sendable {
       try await EventLoop.with(name: "replay-\(projection.name)", pool: store.loop.pool, time: time) {
         reading in
         try await store.loop.run { () throws(EngineError) in
-          let follower = PartitionApplier(
+          let applier = PartitionApplier(
             EventApplier(projection: projection, partition: partition), into: store, from: source,
             skips: skips, gaps: gaps, notifier: PositionNotifier(position, time: time), time: time)
           let ahead = ReadAhead<Replayed.Event>(
             EventBatchReader(partition, of: source, gaps: gaps), on: reading,
             maximum: Self.eventsPerTransaction, end: goal)
-          return try await Self.drive(follower, ahead, progress)
+          return try await Self.drive(applier, ahead, progress)
         }
       }
     }
@@ -93,31 +93,31 @@ public struct Replay<Replayed: Projection>: Sendable {
 
   /// Applies one buffer of events while the next is being filled.
   private static func drive(
-    _ follower: PartitionApplier<Replayed>, _ ahead: ReadAhead<Replayed.Event>,
+    _ applier: PartitionApplier<Replayed>, _ ahead: ReadAhead<Replayed.Event>,
     _ progress: @Sendable (Int64) -> Void
   ) async throws(EngineError) -> Int64 {
     // Each buffer belongs to one thread at a time; awaiting the task that fills it transfers it.
     var (current, spare) = (
       ThreadConfined(EventBatchBuffer<Replayed.Event>()), ThreadConfined(EventBatchBuffer<Replayed.Event>())
     )
-    await ahead.fill(current, from: follower.next).value
+    await ahead.fill(current, from: applier.next).value
     while true {
       if Task.isCancelled { throw .log(.cancelled) }
       if let failure = current.value.failure { throw EngineError(reading: failure) }
-      if current.value.batch.isEmpty { return follower.next }
+      if current.value.batch.isEmpty { return applier.next }
       let next = current.value.batch.next
       let reading = ahead.fill(spare, from: next)
       do {
-        try await follower.apply(current.value.batch)
+        try await applier.apply(current.value.batch)
       } catch {
         reading.cancel()
         await reading.value
         throw error
       }
-      progress(follower.next)
+      progress(applier.next)
       await reading.value
       // True after skipping an undecodable event, where reading ahead had stopped.
-      if follower.next != next { await ahead.fill(spare, from: follower.next).value }
+      if applier.next != next { await ahead.fill(spare, from: applier.next).value }
       swap(&current, &spare)
     }
   }

@@ -4,7 +4,7 @@ import Log
 import Observability
 import Runtime
 
-/// A follower that applies one partition's events to a store. Confined to the store's event loop.
+/// The writer of one partition's events into a store. Confined to the store's event loop.
 ///
 /// Each transaction applies many events and updates the position. An event that cannot be applied is isolated
 /// by bisection, and all events before it are committed.
@@ -12,7 +12,7 @@ final class PartitionApplier<Applied: Projection> {
   /// Events per transaction; the last log batch may exceed it.
   var eventsPerTransaction = 4096
 
-  let applier: EventApplier<Applied>
+  let eventApplier: EventApplier<Applied>
   let store: Store
   let source: any EventSource
   let skips: SkippedEvents
@@ -26,21 +26,21 @@ final class PartitionApplier<Applied: Projection> {
   /// True if the tables may contain a failure, possibly of an earlier process, that has to be cleared.
   private var mayHaveFailure = true
 
-  var partition: PartitionID { applier.partition }
+  var partition: PartitionID { eventApplier.partition }
 
   init(
-    _ applier: EventApplier<Applied>, into store: Store, from source: any EventSource,
+    _ eventApplier: EventApplier<Applied>, into store: Store, from source: any EventSource,
     skips: SkippedEvents, gaps: GapRule,
     notifier: PositionNotifier, time: any TimeSource
   ) {
-    self.applier = applier
+    self.eventApplier = eventApplier
     self.store = store
     self.source = source
     self.skips = skips
     self.notifier = notifier
     self.time = time
     next = notifier.next
-    reader = EventBatchReader(applier.partition, of: source, gaps: gaps)
+    reader = EventBatchReader(eventApplier.partition, of: source, gaps: gaps)
   }
 
   // MARK: Reading
@@ -105,7 +105,7 @@ final class PartitionApplier<Applied: Projection> {
     precondition(next >= batch.next, "after a commit the tables contain the whole batch")
     // Another node that shares the tables may have applied the events before they were lost.
     if let gap = batch.gap, try await !isApplied(gap) {
-      throw .lost(applier.projection.name, .gap(partition, gap))
+      throw .lost(eventApplier.projection.name, .gap(partition, gap))
     }
     guard let failure = batch.failure else { return }
     if !skips.contains(partition, failure.offset) {
@@ -170,13 +170,13 @@ final class PartitionApplier<Applied: Projection> {
       if offsets.upperBound <= position { return position }
       var skips = self.skips
       if let (index, cause) = failure {
-        let isIsolated = try self.applier.projection.isolate(
+        let isIsolated = try self.eventApplier.projection.isolate(
           batch.events[index], at: batch.positions[index], cause: cause.description, in: tables.writer)
         guard isIsolated else { throw cause }
         skips = SkippedEvents()
         skips.add(self.partition, batch.positions[index].offset)
       }
-      try await self.applier.apply(
+      try await self.eventApplier.apply(
         batch, max(position, offsets.lowerBound)..<offsets.upperBound, skips: skips, to: tables)
       try EngineTables.setPosition(self.partition, offsets.upperBound, tables.writer)
       // The projection has passed the event at which it had stopped.
