@@ -1,9 +1,12 @@
 import AccountsDomain
 import Core
 import Database
+import Disk
 import DomainTestKit
 import Log
+import Observability
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 
@@ -62,15 +65,20 @@ private struct HeldAccounts: Domain {
 
     var id: PartitionID { base.id }
     var batchBytesMaximum: Int { base.batchBytesMaximum }
-    var hasOtherWriters: Bool { true }
+    var hasOtherWriters: Bool { base.hasOtherWriters }
+    var acceptsAppends: Bool { base.acceptsAppends }
 
-    func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
+    func append(_ events: [Record], at first: LogOffset) async throws(LogError) {
       if domain.appends.withLock({ exchange(&$0, with: $0 + 1) }) == 0 {
         do { try await waitUntil { domain.release.withLock { $0 != nil } } } catch { throw .cancelled }
         try domain.release.withLock { $0 }?.get()
       }
-      return try await base.append(events, at: first)
+      try await base.append(events, at: first)
     }
+
+    func mayHaveAppended(despite error: LogError) -> Bool { base.mayHaveAppended(despite: error) }
+
+    func confirmEnd(at next: LogOffset) async throws(LogError) { try await base.confirmEnd(at: next) }
 
     func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError) {
       try await base.observeEnd(from: next, onAppend)
@@ -79,15 +87,22 @@ private struct HeldAccounts: Domain {
 }
 
 @Suite("Decisions during an append") struct EarlyDecisionTests {
+  private struct Costs {
+    var syncs = 0
+    var commits = 0
+  }
+
   /// Opens the account `a`, and the `queued` ones while that append is held. Returns what became of all these commands.
   private func run(
-    _ kind: StoreKind, queued: [String],
+    _ kind: StoreKind, queued: [String], hasOtherWriters: Bool = false,
     release: (Partition) async throws -> Result<Void, LogError> = { _ in .success(()) }
-  ) async throws -> (outcomes: [String], decided: [String], appends: Int) {
-    let fixture = try EngineFixture(kind, time: ManualTime())
+  ) async throws -> (outcomes: [String], decided: [String], appends: Int, costs: Costs) {
+    let files = FaultyFileSystem(wrapping: LocalFileSystem(), random: SeededRandom(seed: 1))
+    let fixture = try EngineFixture(kind, time: ManualTime(), files: files)
+    var costs = Costs()
     let domain = HeldAccounts(base: fixture.domain)
     let outcomes = try await fixture.withEngine { engine, log in
-      let accounts = try await engine.open(domain, hasOtherWriters: true)
+      let accounts = try await engine.open(domain, hasOtherWriters: hasOtherWriters)
       // Tasks of one loop queue their commands in order.
       func open(_ account: String) -> Task<String, Never> {
         Task(executorPreference: accounts.tables.loop) {
@@ -104,13 +119,25 @@ private struct HeldAccounts: Domain {
       tasks += queued.map(open)
       try await waitUntil { domain.decided.withLock { $0.count == 1 + Set(queued).count } }
       let outcome = try await release(try log.topic(fixture.topic).partitions[0])
+      let callsBefore = files.faults.calls
       domain.release.withLock { $0 = outcome }
       var outcomes: [String] = []
       for task in tasks { outcomes.append(await task.value) }
+      costs.syncs = files.faults.syncs(after: callsBefore)
+      costs.commits = Int(engine.metrics.counts(of: domain.name).batchCommands.snapshot.count)
       return outcomes
     }
     #expect(try await fixture.verify().holds)
-    return (outcomes, domain.decided.withLock { $0 }, domain.appends.withLock { $0 })
+    return (outcomes, domain.decided.withLock { $0 }, domain.appends.withLock { $0 }, costs)
+  }
+
+  @Test(arguments: StoreKind.tested)
+  func commandsThatArriveDuringAnAppendAreDecidedOnceAndShareASyncAndACommit(_ kind: StoreKind) async throws {
+    let queued = (0..<64).map { "account-\($0)" }
+    let run = try await run(kind, queued: queued)
+    #expect(run.outcomes.allSatisfy { $0 == "opened" })
+    #expect(run.decided == ["a"] + queued)
+    #expect(run.appends == 2 && run.costs.syncs == 2 && run.costs.commits == 2)
   }
 
   @Test(arguments: StoreKind.tested)
@@ -122,7 +149,7 @@ private struct HeldAccounts: Domain {
 
   @Test(arguments: StoreKind.tested)
   func verdictsAreVoidIfAnotherWriterHasTakenTheOffsets(_ kind: StoreKind) async throws {
-    let run = try await run(kind, queued: ["a", "b"]) { partition in
+    let run = try await run(kind, queued: ["a", "b"], hasOtherWriters: true) { partition in
       var event = Varve_Testing_V1_AccountOpened()
       event.account = "b"
       _ = try await partition.append(

@@ -4,217 +4,129 @@ import Log
 import Observability
 import Runtime
 
-/// The single writer of one partition of a domain: it decides queued commands in batches, applies their
-/// events to the tables, and appends them to the log. Runs on the store's event loop.
+/// The single writer of one partition of a domain. It takes the queued commands in batches, and each batch
+/// goes through four steps:
+///
+/// 1. **Decide** the commands, and apply their events in a database transaction (`BatchDecider`).
+/// 2. **Append** the events. Meanwhile the next commands are decided (`EarlyDecisions`).
+/// 3. **Commit** the transaction.
+/// 4. **Reply** to the callers.
+///
+/// A failure before the append has no effect. After a later failure, the tables are recovered from the log.
+/// The `BatchWriter` and the `PartitionAppender` hold all that differs between domains and between
+/// installations. The processor runs on the store's event loop.
 final class CommandProcessor<Decider: Domain>: Sendable {
-  typealias Failure = CommandError<Decider.DomainError>
-  typealias CommandResult = Result<AcceptedCommand<Decider.Reply>, Failure>
+  typealias Command = SubmittedCommand<Decider>
 
-  /// A queued command with its caller.
-  final class Pending: PendingCommand, @unchecked Sendable {
-    let command: Decider.Command
-    let waiter: Waiter<CommandResult>
-    /// The outcome of the last attempt. Only the processor uses it.
-    var outcome = Outcome.postponed
-    /// The verdict that was reached while the command was queued, and the position of the tables that the
-    /// verdict is based on.
-    var early: (verdict: Verdict, position: Int64)?
-
-    init(
-      _ command: Decider.Command, id: ByteBuffer?, key: ByteBuffer, since: MonotonicInstant,
-      waiter: Waiter<CommandResult>
-    ) {
-      self.command = command
-      self.waiter = waiter
-      super.init(id: id, key: key, since: since)
-    }
-  }
-
-  /// The limits of a command processor.
-  struct Limits: Hashable, Sendable {
-    var commandQueue = CommandQueue<PendingCommand>.Limits()
-    /// Commands per transaction.
-    var commandsPerBatch = 1024
-    /// Bytes of events per append; the topic may allow fewer.
-    var bytesPerBatch = 512 << 10
-    /// Attempts per batch after conflicts.
-    var attemptsMaximum = 8
-    /// Attempts per batch when other processes append to the partition too.
-    static var sharedAttemptsMaximum: Int { 64 }
-  }
-
-  private struct State: ~Copyable {
-    var commandQueue: CommandQueue<PendingCommand>
-    /// Resumes the processor when it waits for commands.
-    var idle: Waiter<Void>?
-    /// The queued commands that may be decided early, and have not been yet.
-    var earlyCommands: ArraySlice<PendingCommand> = []
-    /// Resumes the task that waits for `earlyCommands`.
-    var earlyIdle: Waiter<Void>?
-    /// The running delay before a retry.
-    var pause: Task<Void, Never>?
-    /// The error with which commands are rejected; nil while they are accepted.
-    var refusal: EngineError?
-    /// The offset after the last event known to be appended by other processes.
-    var remoteEnd: Int64 = 0
-    /// True if the processor is to catch up with the whole log: when a flush is due, or after a failure to
-    /// track the events of other processes.
-    var mustRecheck = false
-    var isClosing = false
-  }
-
-  let domain: Decider
   let partition: any PartitionAppender
-  let limits: Limits
-  let time: any TimeSource
-  let random: any RandomSource
-  /// See `DecisionContext.lastLoss`.
-  let lastLoss: @Sendable () -> Int64
-  let logger: Logger
-  let metrics: ProjectionCounts
-  private let state: LockedValue<State>
-  /// The state of the tables. No command is decided on damaged tables, because its events could be wrong.
-  let lifeCycle: LockedValue<TablesLifeCycle>
+  private let inbox: CommandInbox
+  private let decider: BatchDecider<Decider>
+  private let writer: any BatchWriter
   /// Used on the store's event loop only.
-  let applier: ThreadConfined<PartitionApplier<Decider>>
-  let journal: Journal?
-  /// The log, if it is part of a cluster.
-  let replicated: EventLog?
-  /// The positions of the shared tables; nil unless every node of the cluster may decide commands.
-  private let sharedPositions: SharedPositions?
-  /// The timer that requests a flush of the journal's pending entries.
-  let flushTimer = LockedValue<Task<Void, Never>?>(nil)
+  private let applier: ThreadConfined<PartitionApplier<Decider>>
+  /// The state of the tables. No command is decided on damaged tables, because its events could be wrong.
+  private let lifeCycle: LockedValue<TablesLifeCycle>
+  private let time: any TimeSource
+  private let logger: Logger
+  private let metrics: ProjectionCounts
+  /// The attempts per batch. Conflicts are common if other processes append to the partition too.
+  private let attemptsMaximum: Int
 
   /// The maximum length of a command id.
-  static var identifierBytesMaximum: Int { 128 }
+  private static var identifierBytesMaximum: Int { 128 }
+  private static var repliesPerWakeup: Int { 16 }
+  /// The delay before resubscribing after a failure.
+  private static var observingPause: Duration { .seconds(1) }
+
+  private var domain: Decider { decider.domain }
+  private var loop: EventLoop { applier.value.store.loop }
 
   init(
-    _ domain: Decider, of partition: any PartitionAppender, applier: PartitionApplier<Decider>,
-    lifeCycle: LockedValue<TablesLifeCycle>, limits: Limits, journal: Journal?,
-    replicated: EventLog? = nil,
-    sharedPositions: SharedPositions? = nil, time: any TimeSource, random: any RandomSource, logger: Logger,
-    metrics: ProjectionCounts, lastLoss: @escaping @Sendable () -> Int64
+    of partition: any PartitionAppender, inbox: CommandInbox, decider: BatchDecider<Decider>,
+    writer: any BatchWriter, applier: PartitionApplier<Decider>, lifeCycle: LockedValue<TablesLifeCycle>,
+    time: any TimeSource, logger: Logger, metrics: ProjectionCounts
   ) {
-    self.lifeCycle = lifeCycle
-    self.domain = domain
     self.partition = partition
-    self.limits = limits
-    self.journal = journal
-    self.replicated = replicated
-    self.sharedPositions = sharedPositions
+    self.inbox = inbox
+    self.decider = decider
+    self.writer = writer
+    self.applier = ThreadConfined(applier)
+    self.lifeCycle = lifeCycle
     self.time = time
-    self.random = random
-    self.lastLoss = lastLoss
     self.logger = logger
     self.metrics = metrics
-    self.applier = ThreadConfined(applier)
-    state = LockedValue(State(commandQueue: CommandQueue(limits.commandQueue)))
+    self.attemptsMaximum = partition.hasOtherWriters ? 64 : 8
   }
-
-  // MARK: Queue
 
   /// Queues a command, and waits for its reply. Cancelling the caller does not cancel the command.
   func submit(
     _ command: Decider.Command, id: ByteBuffer?
-  ) async throws(Failure) -> AcceptedCommand<Decider.Reply> {
+  ) async throws(Command.Failure) -> AcceptedCommand<Decider.Reply> {
     if let id, !(1...Self.identifierBytesMaximum).contains(id.count) {
       throw .badIdentifier(bytes: id.count, maximum: Self.identifierBytesMaximum)
     }
     if let damage = lifeCycle.damage { throw .unavailable(damage, isCertain: true) }
-    if replicated?.acceptsAppends == false && sharedPositions == nil {
-      throw .unavailable(.log(.notLeader), isCertain: true)
-    }
+    guard partition.acceptsAppends else { throw .unavailable(.log(.notLeader), isCertain: true) }
     let key = domain.key(of: command)
     let isEarly = domain.dependsOnKeyAlone(command)
-    let answer: CommandResult = await suspend { waiter in
-      let pending = Pending(command, id: id, key: key, since: time.monotonic, waiter: waiter)
-      let (refusal, idle) = state.withLock { state -> (Failure?, Waiter<Void>?) in
-        if let error = state.refusal { return (.unavailable(error, isCertain: true), nil) }
-        if case .full(let ofKey, let maximum) = state.commandQueue.add(pending, key: key) {
-          return (.overloaded(ofKey: ofKey, maximum: maximum), nil)
-        }
-        if isEarly { state.earlyCommands.append(pending) }
-        return (nil, state.idle.take() ?? (isEarly ? state.earlyIdle.take() : nil))
-      }
-      if let refusal { waiter.resume(returning: .failure(refusal)) }
-      idle?.resume()
-    }
-    return try answer.get()
-  }
-
-  /// Waits for commands, and dequeues one batch. Returns an empty batch if there are remote events to apply,
-  /// and nil once the processor is closed and the queue empty.
-  private func nextBatch() async -> [PendingCommand]? {
-    while true {
-      let next = applier.value.next
-      let (batch, hasRemoteEvents, isClosing) = state.withLock { state in
-        state.earlyCommands = []
-        return (
-          state.commandQueue.take(limits.commandsPerBatch), state.remoteEnd > next || state.mustRecheck,
-          state.isClosing
-        )
-      }
-      if !batch.isEmpty { return batch }
-      if isClosing { return nil }
-      if hasRemoteEvents { return [] }
-      await suspend { (waiter: Waiter<Void>) in
-        let mustWait = state.withLock { state in
-          if !state.commandQueue.isEmpty || state.isClosing || state.remoteEnd > next || state.mustRecheck {
-            return false
-          }
-          state.idle = waiter
-          return true
-        }
-        if !mustWait { waiter.resume() }
+    let response: Command.Response = await suspend { waiter in
+      let submitted = Command(command, id: id, key: key, since: time.monotonic, waiter: waiter)
+      switch inbox.add(submitted, isEarly: isEarly) {
+      case .queued: break
+      case .refused(let error): waiter.resume(returning: .failure(.unavailable(error, isCertain: true)))
+      case .full(let ofKey, let maximum):
+        waiter.resume(returning: .failure(.overloaded(ofKey: ofKey, maximum: maximum)))
       }
     }
+    return try response.get()
   }
 
-  /// Returns a command that may be decided early, and leaves it in the queue. If no such command is queued,
-  /// waits for a new command or for `interruptEarlyDecisions`, and then returns nil.
-  func nextEarlyCommand() async -> Pending? {
-    if let command = state.withLock({ $0.earlyCommands.popFirst() }) { return pending(command) }
-    await suspend { (waiter: Waiter<Void>) in
-      let mustWait = state.withLock { state in
-        if state.earlyCommands.isEmpty { state.earlyIdle = waiter }
-        return state.earlyCommands.isEmpty
-      }
-      if !mustWait { waiter.resume() }
-    }
-    return nil
-  }
+  /// The error with which commands are rejected; nil while they are accepted.
+  var refusal: EngineError? { inbox.refusal }
 
-  func interruptEarlyDecisions() { state.withLock { $0.earlyIdle.take() }?.resume() }
+  /// Rejects new commands. Queued commands are still decided.
+  func close() { inbox.close() }
 
   // MARK: Running
 
-  /// Catches up with the log, then processes commands until the processor is closed. Call it on the store's
-  /// event loop.
+  /// Catches up with the log for the first time. Afterwards `run` takes over on the store's event loop.
+  func start() async {
+    writer.open()
+    await loop.run { [self] in
+      do throws(EngineError) {
+        try await catchUp()
+      } catch {
+        lifeCycle.note(error)
+        inbox.halt(error)
+      }
+    }
+  }
+
+  /// Processes commands until the processor is closed. Call it on the store's event loop.
   func run() async {
-    let observing =
-      partition.hasOtherWriters ? applier.value.store.loop.spawn { await self.observeRemoteEnd() } : nil
-    await decide()
-    do {
-      if let journal { try await release(journal) }
-    } catch {
+    let observing = partition.hasOtherWriters ? loop.spawn { await self.observeRemoteEnd() } : nil
+    await processUntilClosed()
+    observing?.cancel()
+    await observing?.value
+    do { try await writer.close() } catch {
       // The log reports its own failure.
       logger.debug("syncing log failed", ["cause": .error(error)])
     }
-    observing?.cancel()
-    await observing?.value
-    if sharedPositions != nil { await applier.value.store.disconnectWriter() }
   }
 
-  private func decide() async {
+  private func processUntilClosed() async {
     var retryState: RetryState?
     while true {
       do throws(EngineError) {
         try await catchUp()
         retryState = nil
-        // The tables are up to date.
-        acceptCommands()
-        while let batch = await nextBatch() {
-          if batch.isEmpty { try await applyRemoteEvents() } else { try await process(batch) }
+        inbox.acceptCommands()
+        while let batch = await inbox.nextBatch(tablesEnd: applier.value.next) {
+          if batch.isEmpty {
+            try await applyRemoteEvents()
+          } else {
+            try await process(batch.map(Command.cast))
+          }
         }
         return
       } catch {
@@ -225,103 +137,203 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     }
   }
 
-  /// Tracks the end of a shared partition until the task is cancelled.
-  private func observeRemoteEnd() async {
-    while !Task.isCancelled {
-      do {
-        try await partition.observeEnd(from: LogOffset(applier.value.next)) { end in
-          // The tables already contain the processor's own events.
-          let idle = state.withLock { state -> Waiter<Void>? in
-            state.remoteEnd = max(state.remoteEnd, end.value)
-            if end.value <= applier.value.next { return nil }
-            defer { state.idle = nil }
-            return state.idle
-          }
-          idle?.resume()
-        }
-      } catch {
-        if error == .cancelled || error == .closed { return }
-        logger.warning(
-          "log subscription failed",
-          ["partition": .string(partition.id.description), "cause": .error(error)])
-        recheckLog()
-        do { try await time.sleep(for: Self.observingPause) } catch { return }
+  // MARK: Decide, append, commit, reply
+
+  /// Executes all commands of a batch and sends their replies. Throws if the processor cannot continue.
+  private func process(_ batch: [Command]) async throws(EngineError) {
+    precondition(loop.isCurrent, "the applier is confined to the store's loop")
+    var commands = batch
+    while !commands.isEmpty {
+      let lastError = await execute(commands)
+      // Halt before replying. Otherwise a caller could receive the error, find the domain still ready, and
+      // have its next command refused too.
+      if let lastError { inbox.halt(lastError) }
+      reply(to: commands)
+      let postponed = commands.filter { $0.outcome.isPostponed }
+      precondition(postponed.count < commands.count, "each round decides at least its first command")
+      commands = postponed
+      if let lastError {
+        refuse(commands, lastError, isCertain: true)
+        reply(to: commands)
+        throw lastError
       }
     }
   }
 
-  func recheckLog() {
-    state.withLock { state in
-      state.mustRecheck = true
-      return state.idle.take()
-    }?.resume()
-  }
-
-  /// The delay before resubscribing after a failure.
-  private static var observingPause: Duration { .seconds(1) }
-
-  /// Catches up with the log for the first time. Afterwards `run` takes over on the store's event loop.
-  func begin() async {
-    journal?.writer.withLock { $0 = self }
-    await applier.value.store.loop.run { [self] in
-      do throws(EngineError) {
-        try await catchUp()
-      } catch {
-        lifeCycle.note(error)
-        state.withLock { $0.refusal = error }
-      }
-    }
-  }
-
-  /// Applies the events that other processes are known to have appended, or all events if `mustRecheck` is
-  /// set.
-  func applyRemoteEvents() async throws(EngineError) {
-    let end = state.withLock { exchange(&$0.mustRecheck, with: false) ? nil : $0.remoteEnd }
-    try await catchUp(through: end)
-  }
-
-  /// Applies events up to `end`, or to the end of the log. If that fails, queries are refused, since the
-  /// events that the tables lack may have been acknowledged.
-  func catchUp(through end: Int64? = nil) async throws(EngineError) {
-    let applier = applier.value
+  /// Makes one attempt at the commands, in one database transaction.
+  private func write(_ commands: [Command], as batch: inout DecidedBatch) async throws(EngineError) {
+    let tables = try await writer.begin()
     do throws(EngineError) {
-      if let journal { return try await catchUp(through: end, with: journal) }
-      if let sharedPositions { return try await catchUp(through: end ?? .max, after: sharedPositions) }
-      if let end { try await applier.catchUp(through: end) } else { try await applier.catchUp() }
+      try await decide(commands, into: &batch, tables)
+      if !batch.isEmpty { try await append(&batch, decidingEarlyOn: tables.reader) }
     } catch {
-      if await applier.lacksEvents(after: error) { applier.notifier.recordMissing(because: error) }
+      try await writer.rollBack(tables)
       throw error
     }
+    try await writer.commit(batch, tables)
+    // A batch with events has proven by its conditional append that it was decided on all earlier events.
+    if batch.isEmpty {
+      try await writer.confirmEnd(at: batch.next)
+    } else {
+      metrics.batchCommands.observe(UInt64(commands.count))
+    }
   }
 
-  /// Waits briefly for the node that appended the events to apply them to the shared tables, and then applies
-  /// any that remain.
-  private func catchUp(through end: Int64, after others: SharedPositions) async throws(EngineError) {
-    let (applier, id) = (applier.value, partition.id)
-    // A conflict may name records that will never be committed.
-    let end = min(end, try await applier.source.ends(of: [id])[id]?.value ?? 0)
-    if applier.next < end {
-      do { applier.recordApplied(before: try await others.wait(for: end, in: id)) } catch {
-        throw .database(error)
-      }
-      // Another node writes this partition now, so this node can close its writing connection.
-      await applier.store.disconnectWriter()
-      try await applier.catchUp(through: end)
+  private func decide(_ commands: [Command], into batch: inout DecidedBatch, _ tables: Tables)
+    async throws(EngineError)
+  {
+    do throws(DatabaseError) {
+      batch.first = try await applier.value.lockPosition(in: tables)
+      batch.newestTime = writer.newestTime
+      try await decider.decide(commands, into: &batch, tables)
+      if !batch.isEmpty { try EngineTables.setPosition(partition.id, batch.next, tables.writer) }
+      // Database errors must surface before the events are durable.
+      try await tables.flush()
+    } catch {
+      throw .database(error)
     }
-    applier.notifier.recordCaughtUp()
+  }
+
+  /// If this method throws with `isAppended` set, a read has failed, and the transaction cannot be committed.
+  private func append(_ batch: inout DecidedBatch, decidingEarlyOn tables: TableReader)
+    async throws(EngineError)
+  {
+    let early = EarlyDecisions(of: inbox, by: decider, on: tables, notBefore: batch.newestTime)
+    early.start(on: loop)
+    do { try await writer.append(batch) } catch {
+      await early.stop()
+      throw .log(error)
+    }
+    batch.isAppended = true
+    await early.stop()
+    do { try early.storeVerdicts(validAt: batch.next) } catch { throw .database(error) }
+  }
+
+  private func reply(to commands: [Command]) {
+    let now = time.monotonic
+    var accepted: UInt64 = 0
+    var refused: UInt64 = 0
+    for first in stride(from: 0, to: commands.count, by: Self.repliesPerWakeup) {
+      // Callers are on a few event loops. Waking each loop once per group of replies avoids a wakeup per
+      // reply, and a delay until the last reply.
+      EventLoop.coalescingWakeups {
+        for command in commands[first...].prefix(Self.repliesPerWakeup) {
+          switch command.outcome {
+          case .postponed: continue
+          case .accepted(let reply, let next, let isRepeated):
+            let position = ConsistencyToken(partition.id, next: LogOffset(next))
+            command.waiter.resume(
+              returning: .success(AcceptedCommand(reply: reply, position: position, isRepeated: isRepeated)))
+            accepted += 1
+          case .refused(let refusal):
+            command.waiter.resume(returning: .failure(refusal))
+            refused += 1
+          }
+          metrics.commandSeconds.observe(now.since(command.since))
+        }
+      }
+    }
+    metrics.accepted.increment(by: accepted)
+    metrics.refused.increment(by: refused)
+  }
+
+  // MARK: Failures
+
+  /// Gives each command its outcome, with retries.
+  ///
+  /// - Returns: the error that stops the processor, if any. Commands accepted before it keep their outcome.
+  private func execute(_ commands: [Command]) async -> EngineError? {
+    var attempts = 0
+    while true {
+      attempts += 1
+      var batch = DecidedBatch()
+      do throws(EngineError) {
+        try await applyRemoteEvents()
+        try await write(commands, as: &batch)
+        return nil
+      } catch {
+        if batch.isAppended { return await recoverTables(through: batch.next, after: error) }
+        var stopsProcessor = false
+        switch error {
+        case .log(.conflict(_, _, let next)):
+          // Another process has appended events, which must be applied before the commands are decided again.
+          do throws(EngineError) {
+            try await catchUp(through: partition.hasOtherWriters ? next.value : nil)
+          } catch {
+            refuse(commands, error)
+            return error
+          }
+          if attempts < attemptsMaximum { continue }
+        case .database(let cause) where cause.isTransient:
+          if attempts < attemptsMaximum { continue }
+          stopsProcessor = true
+        case .database(let cause) where cause.isFaultOfRequest:
+          // Halving the batch isolates the invalid command.
+          if commands.count > 1 { return await executeHalves(of: commands) }
+        case .log(.batchTooLarge(let bytes, let maximum)) where commands.count == 1:
+          commands[0].outcome = .refused(.tooLarge(bytes: bytes, maximum: maximum))
+          return nil
+        case .log(.batchTooLarge), .log(.recordTooLarge):
+          if commands.count > 1 { return await executeHalves(of: commands) }
+        case .log(.notAllowed), .log(.notLeader), .log(.remote):
+          // The events of other nodes can still be followed. If Kafka has committed this batch after all,
+          // it arrives in the same way.
+          break
+        default: stopsProcessor = true
+        }
+        refuse(commands, error)
+        return stopsProcessor ? error : nil
+      }
+    }
+  }
+
+  private func executeHalves(of commands: [Command]) async -> EngineError? {
+    let first = Array(commands[..<(commands.count / 2)])
+    let rest = Array(commands[first.count...])
+    let lastError = await execute(first)
+    if lastError != nil || first.contains(where: { $0.outcome.isPostponed }) {
+      // Later commands must not overtake the postponed commands.
+      for command in rest { command.outcome = .postponed }
+      return lastError
+    }
+    return await execute(rest)
+  }
+
+  /// Applies a durable batch whose database transaction failed.
+  private func recoverTables(through end: Int64, after cause: EngineError) async -> EngineError? {
+    let name = LoggingValue.string(domain.name.text)
+    logger.warning(
+      "read model commit failed, recovering from the log", ["projection": name, "cause": .error(cause)])
+    do throws(EngineError) {
+      try await writer.catchUp(through: nil)
+      return nil
+    } catch {
+      logger.error("read model recovery failed", ["projection": name, "cause": .error(error)])
+      // Halting keeps commands from being decided on outdated tables, and lets the callers of this batch see
+      // why the tables lack its events.
+      inbox.halt(error)
+      applier.value.notifier.recordMissing(before: end, because: error)
+      return error
+    }
+  }
+
+  private func refuse(_ commands: [Command], _ error: EngineError) {
+    guard case .log(let cause) = error else { return refuse(commands, error, isCertain: true) }
+    refuse(commands, error, isCertain: !partition.mayHaveAppended(despite: cause))
+  }
+
+  private func refuse(_ commands: [Command], _ error: EngineError, isCertain: Bool) {
+    // The error is recorded first, so that a caller who receives it also finds it in the domain's state.
+    lifeCycle.note(error)
+    for command in commands { command.outcome = .refused(.unavailable(error, isCertain: isCertain)) }
   }
 
   /// Rejects commands until a retry is due; false if the processor is closed.
   private func waitForRetry(after retryState: inout RetryState) async -> Bool {
     let error = retryState.cause
     lifeCycle.note(error)
-    let waiting = state.withLock { state in
-      state.refusal = error
-      state.earlyCommands = []
-      return state.commandQueue.drain()
-    }
-    for waiting in waiting {
-      pending(waiting).waiter.resume(returning: .failure(.unavailable(error, isCertain: true)))
+    for command in inbox.drain(refusingWith: error) {
+      Command.cast(command).waiter.resume(returning: .failure(.unavailable(error, isCertain: true)))
     }
     if retryState.isNewCause {
       metrics.failures.increment()
@@ -332,63 +344,44 @@ final class CommandProcessor<Decider: Domain>: Sendable {
           "cause": .error(error),
         ])
     }
-    while true {
-      if state.withLock({ $0.isClosing }) { return false }
-      await pause(for: retryState.delay)
+    while !inbox.isClosing {
+      await inbox.pause(for: retryState.delay, on: loop, time: time)
       if retryState.mayTryAgain(skips: applier.value.skips) { return true }
     }
+    return false
   }
 
-  /// Sleeps, or returns early if the processor is closed.
-  private func pause(for delay: Duration) async {
-    let pause = applier.value.store.loop.spawn { [time] in
-      do throws(CancellationError) {
-        try await time.sleep(for: delay)
+  // MARK: The events of other writers
+
+  /// Tracks the end of the partition until the task is cancelled.
+  private func observeRemoteEnd() async {
+    while !Task.isCancelled {
+      do {
+        try await partition.observeEnd(from: LogOffset(applier.value.next)) { end in
+          inbox.recordRemoteEnd(end.value, tablesEnd: applier.value.next)
+        }
       } catch {
-        // The processor was closed.
-        return
+        if error == .cancelled || error == .closed { return }
+        logger.warning(
+          "log subscription failed",
+          ["partition": .string(partition.id.description), "cause": .error(error)])
+        inbox.requestCatchUp()
+        do { try await time.sleep(for: Self.observingPause) } catch { return }
       }
     }
-    let isClosing = state.withLock { state in
-      state.pause = pause
-      return state.isClosing
-    }
-    if isClosing { pause.cancel() }
-    await pause.value
   }
 
-  /// Casts a command to this processor's type.
-  @inline(__always)
-  func pending(_ waiting: PendingCommand) -> Pending { unsafeDowncast(waiting, to: Pending.self) }
-
-  private func acceptCommands() {
-    state.withLock { state in
-      if !state.isClosing { state.refusal = nil }
-    }
+  private func applyRemoteEvents() async throws(EngineError) {
+    try await catchUp(through: inbox.takeCatchUpEnd())
   }
 
-  /// Rejects commands from now on, and wakes the processor.
-  func halt(_ error: EngineError) {
-    let idle = state.withLock { state in
-      if !state.isClosing { state.refusal = error }
-      defer { state.idle = nil }
-      return state.idle
+  /// Applies events up to `end`, or to the end of the log. If that fails, queries are refused, since the
+  /// events that the tables lack may have been acknowledged.
+  private func catchUp(through end: Int64? = nil) async throws(EngineError) {
+    do { try await writer.catchUp(through: end) } catch {
+      let applier = applier.value
+      if await applier.lacksEvents(after: error) { applier.notifier.recordMissing(because: error) }
+      throw error
     }
-    idle?.resume()
-  }
-
-  /// The error with which commands are rejected; nil while they are accepted.
-  var refusal: EngineError? { state.withLock { $0.refusal } }
-
-  /// Rejects new commands. Queued commands are still decided.
-  func close() {
-    let (idle, pause) = state.withLock { state -> (Waiter<Void>?, Task<Void, Never>?) in
-      state.isClosing = true
-      state.refusal = .closed
-      defer { state.idle = nil }
-      return (state.idle, state.pause)
-    }
-    pause?.cancel()
-    idle?.resume()
   }
 }

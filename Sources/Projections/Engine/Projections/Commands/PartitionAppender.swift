@@ -1,18 +1,21 @@
 public import Log
 
-/// A partition to which a domain appends its events, in this process or another.
+/// A partition to which a domain appends its events. It holds what differs between a single node and a cluster.
 public protocol PartitionAppender: Sendable {
   var id: PartitionID { get }
   /// The maximum size of an append, in bytes.
   var batchBytesMaximum: Int { get }
   /// True if other nodes or a capture append too, so that the processor has to track their events.
   var hasOtherWriters: Bool { get }
+  /// False while another node decides the partition's commands.
+  var acceptsAppends: Bool { get }
   /// Appends events durably as one batch if the next offset is `first`, and throws `LogError.conflict`
   /// otherwise.
-  ///
-  /// - Returns: the position after the events. Offsets without events may lie between the last event and this
-  ///   position.
-  func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset
+  func append(_ events: [Record], at first: LogOffset) async throws(LogError)
+  /// Returns true if the events of an append that has failed with `error` may be in the log all the same.
+  func mayHaveAppended(despite error: LogError) -> Bool
+  /// Throws `LogError.conflict` if another node has acknowledged events from `next` on.
+  func confirmEnd(at next: LogOffset) async throws(LogError)
   /// Calls `onAppend` with the partition's end whenever it has grown, until the task is cancelled.
   func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError)
 }
@@ -24,10 +27,17 @@ struct LocalPartitionAppender: PartitionAppender {
 
   var id: PartitionID { partition.id }
   var batchBytesMaximum: Int { partition.settings.batchBytesMaximum }
+  var acceptsAppends: Bool { true }
 
-  func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
-    try await partition.append(events, AppendOptions(expectedNext: first)).next
+  func append(_ events: [Record], at first: LogOffset) async throws(LogError) {
+    try await partition.append(events, AppendOptions(expectedNext: first))
   }
+
+  /// A log that failed to sync may still hold the events after a restart.
+  func mayHaveAppended(despite error: LogError) -> Bool { if case .stopped = error { true } else { false } }
+
+  /// There is no other node.
+  func confirmEnd(at next: LogOffset) {}
 
   func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError) {
     var next = next
@@ -38,23 +48,42 @@ struct LocalPartitionAppender: PartitionAppender {
   }
 }
 
-/// A partition on Kafka, to which any node of a cluster may commit events.
+/// A partition of a cluster's log.
 struct ClusterPartitionAppender: PartitionAppender {
   let local: any PartitionAppender
   let log: EventLog
+  /// True if any node may decide the partition's commands; false if only the leader of the cluster does.
+  let isSpread: Bool
 
   var id: PartitionID { local.id }
   var batchBytesMaximum: Int { local.batchBytesMaximum }
+  /// To the tables of a follower, the leader is one more process that appends.
   var hasOtherWriters: Bool { true }
+  var acceptsAppends: Bool { isSpread || log.acceptsAppends }
 
-  func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
-    do throws(LogError) {
-      return try await local.append(events, at: first)
-    } catch {
+  func append(_ events: [Record], at first: LogOffset) async throws(LogError) {
+    do { try await local.append(events, at: first) } catch {
       // The next attempt must see the events that won the conflict, or it would conflict again.
-      if case .conflict = error { try await log.passBarrier() }
+      if isSpread, case .conflict = error { try await log.passBarrier() }
       throw error
     }
+  }
+
+  func mayHaveAppended(despite error: LogError) -> Bool {
+    switch error {
+    // Kafka's response may be lost, and the other nodes may still commit an append that this node has
+    // stopped waiting for.
+    case .remote, .closed: true
+    default: local.mayHaveAppended(despite: error)
+    }
+  }
+
+  /// Without the read barrier, another node might lead by now, or a new leader's tables might lack the last
+  /// events of the former leader.
+  func confirmEnd(at next: LogOffset) async throws(LogError) {
+    try await log.passBarrier()
+    let end = try log.partition(id).extent().end
+    if end > next { throw .conflict(id, expectedNext: next, next: end) }
   }
 
   func observeEnd(from next: LogOffset, _ onAppend: (LogOffset) -> Void) async throws(LogError) {

@@ -17,7 +17,7 @@ public final class Journal: Sendable {
     public let topic: Int64
   }
 
-  /// The command processor of the current tables.
+  /// The `JournalWriter` of the current tables, without its domain's type.
   protocol Writer: Sendable {
     var store: Store { get }
     /// Applies the entries that the tables lack. It runs on the store's event loop.
@@ -183,7 +183,8 @@ public final class Journal: Sendable {
 
   /// Runs `body` in the open transaction, and rolls the transaction back on failure. The caller holds
   /// `transactionMutex`, and is on the store's event loop.
-  func withTransaction<Output>(_ body: (Tables) async throws(EngineError) -> Output) async throws(EngineError)
+  private func withTransaction<Output>(_ body: (Tables) async throws(EngineError) -> Output)
+    async throws(EngineError)
     -> Output
   {
     do throws(EngineError) {
@@ -196,7 +197,8 @@ public final class Journal: Sendable {
     }
   }
 
-  private func openTransaction() async throws(EngineError) -> Tables {
+  /// Returns the open transaction, or begins one with the pending entries.
+  func openTransaction() async throws(EngineError) -> Tables {
     if let open = transaction.value.open { return open.tables }
     // An open transaction of a former leader would lock the new leader out of shared tables.
     guard log.acceptsAppends else { throw .log(.notLeader) }

@@ -50,7 +50,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     let processors = tables.isObserved ? [] : makeProcessors()
     var tasks = tables.isObserved ? tables.startObserving(domain) : []
     for processor in processors {
-      await processor.begin()
+      await processor.start()
       tasks.append(tables.loop.spawn { await processor.run() })
     }
     let waiting = state.withLock { state in

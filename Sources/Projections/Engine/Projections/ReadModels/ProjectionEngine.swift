@@ -68,8 +68,6 @@ public final class ProjectionEngine: Sendable {
   ) async throws(EngineError) -> DomainService<Decider> {
     try await log.prepareTopic(of: domain)
     let appenders: [any PartitionAppender]
-    // To the tables of a follower, the leader is one more process that appends.
-    let hasOtherWriters = hasOtherWriters || log.replicated != nil
     do { appenders = try log.appenders(of: domain.topic, hasOtherWriters: hasOtherWriters) } catch {
       throw .log(error)
     }
@@ -134,44 +132,41 @@ public final class ProjectionEngine: Sendable {
     let new = try await decide(baseline, past.events)
     let now = max(time.wall.milliseconds, past.newestTime ?? baseline?.time.milliseconds ?? .min)
     let record = try EncodedCommand.record(new.key, new.event.message, at: now)
-    _ = try await partition.append([record], at: LogOffset(past.next))
+    try await partition.append([record], at: LogOffset(past.next))
   }
 
+  /// Assembles the command processors of a domain. This is the one place that knows which kinds there are.
   func processors<Decider: Domain>(
     of domain: Decider, _ partitions: [any PartitionAppender], _ source: any EventSource,
     _ tables: ActiveReadModel
   ) -> [CommandProcessor<Decider>] {
-    guard tables.isSpread else { return partitions.map { processor(of: domain, $0, source, tables, nil) } }
-    let positions = SharedPositions(of: domain, tables.partitions, in: tables.store, time: time)
-    return partitions.map {
-      processor(of: domain, ClusterPartitionAppender(local: $0, log: log), source, tables, positions)
+    let sharedPositions =
+      tables.isSpread ? SharedPositions(of: domain, tables.partitions, in: tables.store, time: time) : nil
+    let limits = CommandQueue<PendingCommand>.Limits(
+      total: configuration.commandsWaitingMaximum, perKey: configuration.commandsWaitingPerKeyMaximum)
+    return partitions.map { local in
+      let partition: any PartitionAppender =
+        tables.replicated.map { ClusterPartitionAppender(local: local, log: $0, isSpread: tables.isSpread) }
+        ?? local
+      // A transaction stays open during its append, so each spread partition gets its own connection and does
+      // not block the other partitions.
+      let applier = PartitionApplier(
+        EventApplier(projection: domain, partition: partition.id),
+        into: tables.isSpread ? tables.store.withOwnWriter() : tables.store, from: source,
+        skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition.id), time: time)
+      let inbox = CommandInbox(limits)
+      let writer: any BatchWriter =
+        if let journal = tables.journal {
+          JournalWriter(to: journal, of: partition, applier: applier, inbox: inbox, time: time)
+        } else {
+          TopicWriter(to: partition, applier: applier, sharedPositions: sharedPositions)
+        }
+      let decider = BatchDecider(
+        domain, of: partition, time: time, random: random, lastLoss: lastLoss(in: domain.topic))
+      return CommandProcessor(
+        of: partition, inbox: inbox, decider: decider, writer: writer, applier: applier,
+        lifeCycle: tables.lifeCycle, time: time, logger: logger, metrics: metrics.counts(of: domain.name))
     }
-  }
-
-  private func processor<Decider: Domain>(
-    of domain: Decider, _ partition: any PartitionAppender, _ source: any EventSource,
-    _ tables: ActiveReadModel, _ sharedPositions: SharedPositions?
-  ) -> CommandProcessor<Decider> {
-    // A transaction stays open during its append, so each partition gets its own connection and does not
-    // block the other partitions.
-    let store = sharedPositions == nil ? tables.store : tables.store.withOwnWriter()
-    let applier = PartitionApplier(
-      EventApplier(projection: domain, partition: partition.id), into: store,
-      from: source, skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition.id),
-      time: time)
-    var limits = CommandProcessor<Decider>.Limits()
-    limits.commandQueue.total = configuration.commandsWaitingMaximum
-    limits.commandQueue.perKey = configuration.commandsWaitingPerKeyMaximum
-    if partition.hasOtherWriters {
-      limits.attemptsMaximum = CommandProcessor<Decider>.Limits.sharedAttemptsMaximum
-    }
-    limits.bytesPerBatch = min(limits.bytesPerBatch, partition.batchBytesMaximum)
-    return CommandProcessor(
-      domain, of: partition, applier: applier, lifeCycle: tables.lifeCycle, limits: limits,
-      journal: tables.journal,
-      replicated: tables.replicated, sharedPositions: sharedPositions, time: time, random: random,
-      logger: logger,
-      metrics: metrics.counts(of: domain.name), lastLoss: lastLoss(in: domain.topic))
   }
 
   fileprivate func lastLoss(in topic: TopicName) -> @Sendable () -> Int64 {
