@@ -184,12 +184,12 @@ extension DeclaredProjection: PublishedTables {
     async throws -> (positions: Positions, overtaken: Set<PartitionID>)
   {
     try await store.prepare(creating: revision)
-    return try await TablesApplier.with(store, upTo: goal, without: open, context) { follower in
-      while !follower.state.positions.reaches(goal) {
-        try await follower.step(taking: self.context.buildTurns)
-        progress(follower.state.progress(to: goal))
+    return try await TablesApplier.with(store, upTo: goal, without: open, context) { applier in
+      while !applier.state.positions.reaches(goal) {
+        try await applier.step(taking: self.context.buildTurns)
+        progress(applier.state.progress(to: goal))
       }
-      return (follower.state.positions, follower.overtaken)
+      return (applier.state.positions, applier.overtaken)
     }
   }
 

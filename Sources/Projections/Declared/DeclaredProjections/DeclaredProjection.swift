@@ -280,16 +280,16 @@ public final class DeclaredProjection: Sendable {
   }
 
   private func follow(_ tables: OpenGeneration) async throws {
-    try await TablesApplier.with(tables.store, of: tables, counts: counts, context) { follower in
-      let number = follower.state.revision.number
+    try await TablesApplier.with(tables.store, of: tables, counts: counts, context) { applier in
+      let number = applier.state.revision.number
       func recordWorking() { self.update { ($0.live.failure, $0.runningRevision) = (nil, number) } }
       // A replaced revision must not publish changes either.
       var isServed: Bool { self.state.withLock { $0.served != nil } }
-      if isServed { try await follower.step(beforeWaiting: recordWorking) }
+      if isServed { try await applier.step(beforeWaiting: recordWorking) }
       recordWorking()
-      let appender = Appender(of: self, follower)
+      let appender = Appender(of: self, applier)
       while isServed {
-        if try await !appender.serveRound() { try await follower.step() }
+        if try await !appender.serveRound() { try await applier.step() }
       }
     }
   }
@@ -479,10 +479,10 @@ public final class DeclaredProjection: Sendable {
   /// Returns the number of offsets that the tables lacked.
   @discardableResult
   private func catchUp(_ tables: OpenGeneration, to goal: Positions) async throws -> Int {
-    try await TablesApplier.with(tables.store, of: tables, context) { follower in
-      let distance = follower.state.positions.distance(to: goal)
-      while !follower.state.positions.reaches(goal) {
-        try await follower.step(taking: self.context.buildTurns)
+    try await TablesApplier.with(tables.store, of: tables, context) { applier in
+      let distance = applier.state.positions.distance(to: goal)
+      while !applier.state.positions.reaches(goal) {
+        try await applier.step(taking: self.context.buildTurns)
         self.clearFailure(\.build)
       }
       return distance

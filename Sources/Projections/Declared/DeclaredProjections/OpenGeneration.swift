@@ -129,7 +129,7 @@ final class OpenGeneration: Sendable {
     return .sameRows
   }
 
-  /// Brings the tables to another revision if that leaves their rows as they are. No follower may be running.
+  /// Brings the tables to another revision if that leaves their rows as they are. No applier may be running.
   func adopt(_ revision: Revision) async throws -> Bool {
     try recordCommit(try await store.state())
     let (old, new) = (declaration, try revision.parse())

@@ -56,7 +56,7 @@ final class TablesApplier {
   /// Nobody reads a build, so a slow batch need not keep other builds waiting.
   private var commitBoundary: Boundary { counts == nil ? .event : .batch }
 
-  /// Runs `body` with a follower, on the store's loop.
+  /// Runs `body` with an applier, on the store's loop.
   static func with<Output: Sendable>(
     _ store: Store, of generation: OpenGeneration? = nil, counts: DeclaredCounts? = nil,
     upTo limits: Positions? = nil, without open: OrderedReader.OpenTransactions = [:],
@@ -64,22 +64,21 @@ final class TablesApplier {
     _ context: DeclaredContext, _ body: @escaping @Sendable (TablesApplier) async throws -> Output
   ) async throws -> Output {
     try await store.loop.run {
-      let follower = try TablesApplier(
+      let applier = try TablesApplier(
         store, try await store.state(), generation, counts, context, sizeBytesMaximum)
-      if counts == nil { try await context.awaitErasures(in: follower.state.revision.topics) }
-      follower.input.value.reader.limits = limits
-      follower.input.value.reader.openTransactions = open
+      if counts == nil { try await context.awaitErasures(in: applier.state.revision.topics) }
+      applier.input.value.reader.limits = limits
+      applier.input.value.reader.openTransactions = open
       return try await withCleanup {
-        do { return try await body(follower) } catch let error as DeclaredProjectionError where error.isFinal
-        {
+        do { return try await body(applier) } catch let error as DeclaredProjectionError where error.isFinal {
           try await store.change { try $0.writer.setState(TablesState.Key.loss, ByteBuffer(error.message)) }
           try generation?.recordCommit(try await store.state())
           throw error
         }
       } cleanup: {
-        follower.readAhead?.task.cancel()
-        await follower.readAhead?.task.value
-        await follower.readingLoop?.shutdown()
+        applier.readAhead?.task.cancel()
+        await applier.readAhead?.task.value
+        await applier.readingLoop?.shutdown()
       }
     }
   }
