@@ -228,7 +228,7 @@ let projections: [Target] = [
   library("Projections/Domains/Sync", .speed, on: "CBOR", "Projections"),
   library("Projections/Declared/SQLSubset", .off, on: "CPgQuery", "EventFields"),
   library("Projections/Declared/Declarations", .off, on: "CommandLine", "Publishing", "SQLSubset"),
-  library("Projections/Declared/DeclaredProjections", .size, on: "Capture", "Declarations", "KafkaLog"),
+  library("Projections/Declared/DeclaredProjections", .size, on: "Capture", "Declarations"),
 ]
 
 let services: [Target] = [

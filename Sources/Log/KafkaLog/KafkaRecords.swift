@@ -40,7 +40,7 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
 
   /// The newest bounds that this process knows. A running node keeps them current.
   let bounds = LockedValue<[PartitionID: PartitionBounds]>([:])
-  package let externalTopics: [TopicName: ExternalTopic]
+  package let externalTopics: [TopicName: any ExternalTopic]
   private let configuration: KafkaLog.Configuration
   private let turns = AsyncSemaphore(permits: consumersMaximum)
   private let time = SystemTime()
@@ -54,7 +54,7 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
     self.configuration = configuration
     let names = Set(configuration.externalTopics.compactMap { try? TopicName($0) })
     externalTopics = Dictionary(
-      uniqueKeysWithValues: names.map { ($0, ExternalTopic($0, configuration.client)) })
+      uniqueKeysWithValues: names.map { ($0, KafkaExternalTopic($0, configuration.client)) })
   }
 
   // MARK: For readers

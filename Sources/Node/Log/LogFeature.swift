@@ -31,7 +31,9 @@ package struct LogFeature: NodeFeature {
       if node.eventLog.kafka.cache > 0 { configuration.cacheBytes = node.eventLog.kafka.cache }
     }
     if node.isOnKafka || !node.eventLog.kafka.externalTopics.isEmpty {
-      configuration.remote = KafkaRecords(node.eventLog.kafka.log(logger: context.logger("log")))
+      let kafka = KafkaRecords(node.eventLog.kafka.log(logger: context.logger("log")))
+      configuration.remote = kafka
+      configuration.externalTopics = kafka.externalTopics
     }
     (reserved, scrub) = (node.reservedNames, node.eventLog.scrub)
     cluster = node.isInCluster ? ClusterDirectory(in: node.dataPath) : nil
@@ -80,7 +82,7 @@ package struct LogFeature: NodeFeature {
     let damage = await DamageKeeper(beside: log, scope)
     // A command changes nothing but what it was asked to, and its configuration need not be the node's.
     guard scope.isServing else { return log }
-    for (_, topic) in (log.remote as? KafkaRecords)?.externalTopics ?? [:] {
+    for topic in configuration.externalTopics.values {
       scope.spawn { await topic.watch() }
     }
     // A follower's copy may show an import that its leader is still working on, or has finished since.

@@ -24,6 +24,13 @@ import Testing
     #expect((1000..<13_000).contains(lines))
   }
 
+  @Test func projectionsAreNotBuiltOnKafka() throws {
+    for target in try PackageGraph.shared.get().targets where target.layer == .projections {
+      let kafka = target.dependencies.filter { $0.hasPrefix("Kafka") || $0 == "CRdkafka" }
+      #expect(kafka.isEmpty, "\(target.name) depends on \(kafka)")
+    }
+  }
+
   @Test func sourcesImportOnlyDeclaredAndAllowedModules() throws {
     let package = try PackageGraph.shared.get()
     // Compiling the pattern takes longer than reading a file.
@@ -70,6 +77,8 @@ import Testing
       ("Node", "Node", "Operations", "Admin/Operations"),
       ("Membership", "Cluster/Membership", "Topology", "Projections/Domains/Topology"),
       ("Node", "Node", "Commands", "Program/Commands"),
+      ("DeclaredProjections", "Projections/Declared/DeclaredProjections", "KafkaLog", "Log/KafkaLog"),
+      ("Capture", "Projections/Domains/Capture", "KafkaClient", "Log/KafkaClient"),
     ])
   func rejectsForbiddenImports(from: String, fromPath: String, to: String, toPath: String) {
     let source = PackageTarget(name: from, path: "Sources/\(fromPath)", dependencies: [])

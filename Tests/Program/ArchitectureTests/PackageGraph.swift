@@ -130,6 +130,9 @@ enum ImportRules {
     case .cluster: return objection(to: source, importing: destination, from: [.platform, .log, .cluster])
     case .dataPlane: return objection(to: source, importing: destination, from: [.platform, .dataPlane])
     case .projections:
+      if destination.name.hasPrefix("Kafka") {
+        return "projections read Kafka only through the log's protocols"
+      }
       return objection(to: source, importing: destination, from: [.platform, .log, .cluster, .projections])
     case .services:
       return objection(

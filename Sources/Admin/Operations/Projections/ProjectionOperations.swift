@@ -406,7 +406,7 @@ struct StoredProjections {
   let log: any EventSource
   let models: any ReadModels
   let loop: EventLoop
-  let externalTopics: [TopicName: ExternalTopic]
+  let externalTopics: [TopicName: any ExternalTopic]
 
   static func with<Output: Sendable>(
     _ call: NodeCall, _ access: ReadModelSchemas.Access = .reading, awaitsNode: Bool = true,
@@ -446,9 +446,9 @@ struct StoredProjections {
       return try await log.extent(of: partition).end
     }
     // The first line of a topic gets the ends for all.
-    let view = try await partition.index == 0 ? external.refresh() : external.view()
-    guard partition.index < view.extents.count else { throw .unknownPartition(partition) }
-    return view.extents[partition.index].end
+    let metadata = try await partition.index == 0 ? external.refresh() : external.metadata()
+    guard partition.index < metadata.extents.count else { throw .unknownPartition(partition) }
+    return metadata.extents[partition.index].end
   }
 
   /// Returns a line of the list for each partition, or `common` alone for tables without positions.

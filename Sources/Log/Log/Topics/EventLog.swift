@@ -41,6 +41,8 @@ public final class EventLog: Sendable {
     public var memory: FilePath?
     /// The store with the records that a replicated log does not have on its disk.
     public var remote: (any RemoteRecords)?
+    /// The topics of other programs that declared projections may read.
+    public var externalTopics: [TopicName: any ExternalTopic] = [:]
     /// The size to which `trimCache` limits the segments; nil keeps all segments.
     public var cacheBytes: Int?
     /// Called before each partition is opened and recovered, with its number from 1 and the total.

@@ -98,6 +98,7 @@ struct EventLogDependencies: Sendable {
   var restoredEpoch: Int32 = 0
   var sharedTopics: Set<TopicName> = []
   var remote: (any RemoteRecords)?
+  var externalTopics: [TopicName: any ExternalTopic] = [:]
   var cacheBytes: Int?
   /// Held while a high watermark rises, so that a cut can read the high watermarks of all partitions at one
   /// instant.

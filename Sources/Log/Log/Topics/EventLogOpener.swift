@@ -212,7 +212,7 @@ extension EventLog {
         scheduler: scheduler,
         metrics: metrics, readerFiles: ReaderFiles(maximum: half, openFiles: metrics.openFiles),
         replica: replica, epochs: epochs, restoredEpoch: epoch, sharedTopics: configuration.sharedTopics,
-        remote: configuration.remote,
+        remote: configuration.remote, externalTopics: configuration.externalTopics,
         cacheBytes: configuration.cacheBytes)
     } catch {
       for scheduler in started { scheduler.stop() }

@@ -1,6 +1,5 @@
 import Core
 import Database
-import KafkaLog
 import Log
 import Projections
 
@@ -87,7 +86,7 @@ struct DeadLetterSender {
     var (letters, bytes, count): ([Record], Int, Int) = ([], 0, 0)
     var records: ArraySlice<StoredRecord> = []
     let (settings, sourceID) = (try await target().settings, revision.id(of: source.id.topic) ?? "")
-    let cursor = try (source as? ExternalPartition).map { try ExternalCursor($0.topic) }
+    let cursor = try (source as? ExternalPartition).map { try $0.topic.makeCursor() }
     let limit = min(settings.recordBytesMaximum, settings.batchBytesMaximum)
     for event in events {
       if records.last?.offset ?? -1 < event.offset {

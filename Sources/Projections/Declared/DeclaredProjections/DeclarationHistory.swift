@@ -1,7 +1,6 @@
 package import Core
 public import Declarations
 import EventFields
-import KafkaLog
 public import Log
 public import Projections
 import Protobuf
@@ -95,7 +94,7 @@ public struct Revision: Equatable, Sendable {
   /// One of its topics that was deleted, even if another one has its name now.
   func deletedTopic(in log: EventLog) throws -> TopicName? {
     try topics.first {
-      if isExternal($0) { return try log.externalTopic($0)?.view().extents.isEmpty ?? true }
+      if isExternal($0) { return try log.externalTopic($0)?.metadata().extents.isEmpty ?? true }
       return try !log.hasTopic($0) || log.topic($0).id.description != id(of: $0)
     }
   }

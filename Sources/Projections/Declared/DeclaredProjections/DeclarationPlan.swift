@@ -2,7 +2,6 @@ import Core
 import Database
 import Declarations
 import EventFields
-import KafkaLog
 public import Log
 import Projections
 import Publishing

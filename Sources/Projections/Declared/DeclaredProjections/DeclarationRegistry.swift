@@ -2,7 +2,6 @@ import Core
 import Database
 public import Declarations
 import EventFields
-import KafkaLog
 public import Log
 public import Observability
 public import Projections

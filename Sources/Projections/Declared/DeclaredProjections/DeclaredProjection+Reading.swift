@@ -2,7 +2,6 @@ import Core
 public import Database
 public import Declarations
 import Disk
-import KafkaLog
 public import Log
 public import Projections
 public import Publishing

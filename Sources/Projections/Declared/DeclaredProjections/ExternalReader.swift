@@ -1,5 +1,4 @@
 import Core
-import KafkaLog
 import Log
 import Projections
 
@@ -40,7 +39,7 @@ extension ExternalTopic {
     var source = Varve_Declarations_V1_Source()
     (source.topic, source.topicID) = (name.text, Landmark.idPrefix + UUID.random().description)
     (source.firstOffsets, source.endOffsets) = (extents.map(\.first.value), extents.map(\.end.value))
-    let cursor = try ExternalCursor(self)
+    let cursor = try makeCursor()
     for (index, extent) in extents.enumerated() where extent.count > 0 {
       guard let batch = try await cursor.batch(of: index, in: extent.first.value..<extent.end.value) else {
         continue
@@ -57,8 +56,8 @@ final class ExternalReader {
   /// The last record that was passed in each partition. The tables store them with their positions.
   private(set) var landmarks: [PartitionID: Landmark] = [:]
   private let revision: Revision
-  private let topics: [ExternalTopic]
-  private var cursors: [TopicName: ExternalCursor] = [:]
+  private let topics: [any ExternalTopic]
+  private var cursors: [TopicName: any ExternalCursor] = [:]
   /// The number of each topic's interruptions at its last check.
   private var checked: [TopicName: Int] = [:]
 
@@ -69,7 +68,7 @@ final class ExternalReader {
 
   var isEmpty: Bool { topics.isEmpty }
 
-  func topic(_ name: TopicName) -> ExternalTopic? { topics.first { $0.name == name } }
+  func topic(_ name: TopicName) -> (any ExternalTopic)? { topics.first { $0.name == name } }
 
   func resume(_ tables: TablesState) {
     remember(tables.positions.keys.compactMap { tables.values[TablesState.Key.landmark(of: $0)]?[...] })
@@ -92,7 +91,7 @@ final class ExternalReader {
     -> RecordBatch?
   {
     let topic = partition.topic
-    let cursor = try cursors[topic.name] ?? ExternalCursor(topic)
+    let cursor = try cursors[topic.name] ?? topic.makeCursor()
     if cursors.updateValue(cursor, forKey: topic.name) == nil {
       let own = positions.filter { $0.key.topic == topic.name }.map { ($0.key.index, $0.value) }
       try await cursor.seek(to: Dictionary(own, uniquingKeysWith: max))
@@ -110,33 +109,35 @@ final class ExternalReader {
   /// Throws if a topic cannot be read, or is not the topic that was read up to the positions.
   func check(_ positions: Positions) async throws {
     for topic in topics {
-      if let view = try? topic.view(), view.failure == nil, view.interruptions == checked[topic.name] {
+      if let metadata = try? topic.metadata(), metadata.failure == nil,
+        metadata.interruptions == checked[topic.name]
+      {
         continue
       }
-      let view = try await topic.refresh(isFull: true)
-      if view.extents.isEmpty {
+      let metadata = try await topic.refresh(isFull: true)
+      if metadata.extents.isEmpty {
         throw DeclaredProjectionError(loss: "the topic \(topic.name) was deleted", in: revision.name)
       }
-      try await findLandmarks(in: topic, view)
+      try await findLandmarks(in: topic, metadata)
       for (id, position) in positions.sorted(by: { $0.key < $1.key }) where id.topic == topic.name {
-        let end = view.extents.dropFirst(id.index).first?.end ?? .zero
+        let end = metadata.extents.dropFirst(id.index).first?.end ?? .zero
         guard end.value < position else { continue }
         throw DeclaredProjectionError(
           loss: EventLoss.shortened(id, applied: LogOffset(position), end: end).description, in: revision.name
         )
       }
-      checked[topic.name] = view.interruptions
+      checked[topic.name] = metadata.interruptions
     }
   }
 
-  private func findLandmarks(in topic: ExternalTopic, _ view: ExternalTopic.View) async throws {
-    let retained = view.extents.enumerated().compactMap { index, extent in
+  private func findLandmarks(in topic: any ExternalTopic, _ metadata: ExternalTopicMetadata) async throws {
+    let retained = metadata.extents.enumerated().compactMap { index, extent in
       landmarks[PartitionID(topic.name, index)].flatMap {
         (extent.first.value..<extent.end.value).contains($0.offset) ? $0 : nil
       }
     }
     if retained.isEmpty { return }
-    let cursor = try ExternalCursor(topic)
+    let cursor = try topic.makeCursor()
     try await cursor.seek(
       to: Dictionary(retained.map { ($0.partition.index, $0.offset) }, uniquingKeysWith: max))
     for landmark in retained {
@@ -144,7 +145,7 @@ final class ExternalReader {
       let found = try await cursor.batch(of: id.index, in: offset..<offset + 1).map {
         Landmark(startOf: $0, in: id)
       }
-      if found == landmark || found?.offset != offset && view.settings.cleanup.compacts { continue }
+      if found == landmark || found?.offset != offset && metadata.settings.cleanup.compacts { continue }
       var error = DeclaredProjectionError(
         loss: "\(EventLoss.replaced(topic.name)), since \(id) has another record at offset \(offset)",
         in: revision.name)

@@ -1,5 +1,4 @@
 import Core
-import KafkaLog
 import Log
 import Projections
 import Protobuf
@@ -120,14 +119,14 @@ final class OrderedReader {
   }
 
   /// Offsets without records are no loss here: Kafka's client hides markers and aborted transactions, and reports deleted records.
-  private func peek(at offsets: Range<Int64>, of id: PartitionID, in topic: ExternalTopic) async throws
+  private func peek(at offsets: Range<Int64>, of id: PartitionID, in topic: any ExternalTopic) async throws
     -> Piece
   {
-    func lacksOffsets(_ view: ExternalTopic.View) -> Bool {
-      view.extents.dropFirst(id.index).first?.end.value ?? 0 < offsets.upperBound
+    func lacksOffsets(_ metadata: ExternalTopicMetadata) -> Bool {
+      metadata.extents.dropFirst(id.index).first?.end.value ?? 0 < offsets.upperBound
     }
     // The node that has written the order may have seen a later end.
-    if try lacksOffsets(topic.view()), try await lacksOffsets(topic.refresh()) {
+    if try lacksOffsets(topic.metadata()), try await lacksOffsets(topic.refresh()) {
       throw DeclaredProjectionError(
         loss: "\(id) has lost events before offset \(offsets.upperBound)", in: revision.name)
     }

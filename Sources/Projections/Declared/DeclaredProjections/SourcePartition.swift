@@ -1,5 +1,4 @@
 import Core
-import KafkaLog
 import Log
 import Projections
 
@@ -27,22 +26,22 @@ extension Partition: SourcePartition {
   var hasSealedRecords: Bool { segmentStart(of: nextOffset) > .zero }
 }
 
-/// A partition of an external topic, as of one view.
+/// A partition of an external topic, as of one refresh.
 struct ExternalPartition: SourcePartition {
   /// Beyond this distance from the end, another node's snapshot is preferred to a replay.
   private static let replayDistance: Int64 = 1 << 20
 
-  let topic: ExternalTopic
+  let topic: any ExternalTopic
   let id: PartitionID
-  let view: ExternalTopic.View
+  let metadata: ExternalTopicMetadata
 
-  var settings: TopicSettings { view.settings }
+  var settings: TopicSettings { metadata.settings }
   var lastStableOffset: LogOffset { extent().end }
   var nextOffset: LogOffset { extent().end }
   var remoteOffsets: Range<Int64> { 0..<max(0, nextOffset.value - Self.replayDistance) }
   var hasSealedRecords: Bool { nextOffset > .zero }
 
-  func extent(_ isolation: ReadIsolation) -> OffsetRange { view.extents[id.index] }
+  func extent(_ isolation: ReadIsolation) -> OffsetRange { metadata.extents[id.index] }
   func repairedGaps() -> [Range<LogOffset>] { [] }
   func isAborted(_ header: RecordBatchHeader) -> Bool { false }
   func cancelNotification(_ ticket: UInt64) { topic.cancelNotification(ticket) }
@@ -56,22 +55,22 @@ extension EventLog {
   func hasSource(_ name: TopicName) -> Bool { hasTopic(name) || externalTopic(name) != nil }
 
   func sourceSettings(of name: TopicName) throws -> TopicSettings {
-    try externalTopic(name)?.view().settings ?? topic(name).settings
+    try externalTopic(name)?.metadata().settings ?? topic(name).settings
   }
 
   func sourcePartitions(of name: TopicName) throws -> [any SourcePartition] {
     guard let external = externalTopic(name) else { return try topic(name).partitions }
-    let view = try external.view()
-    return view.extents.indices.map {
-      ExternalPartition(topic: external, id: PartitionID(name, $0), view: view)
+    let metadata = try external.metadata()
+    return metadata.extents.indices.map {
+      ExternalPartition(topic: external, id: PartitionID(name, $0), metadata: metadata)
     }
   }
 
   func sourcePartition(_ id: PartitionID) throws -> any SourcePartition {
     guard let external = externalTopic(id.topic) else { return try partition(id) }
-    let view = try external.view()
-    guard id.index < view.extents.count else { throw LogError.unknownPartition(id) }
-    return ExternalPartition(topic: external, id: id, view: view)
+    let metadata = try external.metadata()
+    guard id.index < metadata.extents.count else { throw LogError.unknownPartition(id) }
+    return ExternalPartition(topic: external, id: id, metadata: metadata)
   }
 }
 

@@ -1,7 +1,6 @@
 import Core
 import Declarations
 import EventFields
-import KafkaLog
 import Log
 import Projections
 public import Publishing

@@ -3,22 +3,10 @@ import KafkaClient
 package import Log
 import Runtime
 
-/// Another program's topic in the Kafka cluster, which declared projections read in place. It has no client before its first use.
-package final class ExternalTopic: Sendable {
-  /// The last known state of the topic.
-  package struct View: Sendable {
-    /// The offsets of each partition, up to the first open transaction. The list is empty if the topic does
-    /// not exist.
-    package var extents: [OffsetRange] = []
-    package var settings = TopicSettings()
-    /// A counter that grows whenever the topic may have been replaced or truncated unnoticed.
-    package var interruptions = 0
-    /// The error of the last refresh.
-    package var failure: LogError?
-  }
-
+/// An external topic in a Kafka cluster. It has no client before its first use.
+package final class KafkaExternalTopic: ExternalTopic {
   private struct State {
-    var view: Result<View, LogError>
+    var metadata: Result<ExternalTopicMetadata, LogError>
     var isUsed = false
     var clients: (offsets: KafkaTopicReader, settings: KafkaAdministrator)?
     var looks = (begun: 0, ended: 0)
@@ -42,23 +30,21 @@ package final class ExternalTopic: Sendable {
     var client = client
     client.properties.insert(contentsOf: KafkaLog.clientDefaults, at: 0)
     (self.name, self.client) = (name, client)
-    state = LockedValue(State(view: .failure(.remote("the Kafka cluster has not described \(name) yet"))))
+    state = LockedValue(State(metadata: .failure(.remote("the Kafka cluster has not described \(name) yet"))))
   }
 
-  /// Returns the last known state. Throws if the Kafka cluster has never responded.
-  package func view() throws(LogError) -> View {
+  package func metadata() throws(LogError) -> ExternalTopicMetadata {
     try state.withLock { state in
       state.isUsed = true
-      return state.view
+      return state.metadata
     }.get()
   }
 
-  /// Keeps the view current until the task is cancelled.
   package func watch() async {
     var backoff = Backoff(.milliseconds(20), upTo: .milliseconds(250))
     var known: [OffsetRange]?
     while true {
-      // An error is ignored here, because the view keeps it and the projections report it.
+      // An error is ignored here, because the metadata keeps it and the projections report it.
       if state.withLock({ $0.isUsed }), let extents = try? await refresh().extents,
         exchange(&known, with: extents) != extents
       {
@@ -68,12 +54,9 @@ package final class ExternalTopic: Sendable {
     }
   }
 
-  /// Returns a view with the partitions and their ends as of this call or later. Concurrent calls share their
-  /// requests.
-  ///
-  /// - Parameter isFull: true if the first offsets and the settings have to be refreshed too.
+  /// Concurrent calls share their requests.
   @discardableResult
-  package func refresh(isFull: Bool = false) async throws(LogError) -> View {
+  package func refresh(isFull: Bool) async throws(LogError) -> ExternalTopicMetadata {
     let earlier = state.withLock { $0.looks.begun }
     await looking.lock()
     defer { looking.unlock() }
@@ -82,19 +65,20 @@ package final class ExternalTopic: Sendable {
       do { record(.success(try await look(isFull: isFull))) } catch {
         if Task.isCancelled { throw .cancelled }
         record(
-          (error as? KafkaClientError)?.isUnknownTopic == true ? .success(View()) : .failure(failure(error)))
+          (error as? KafkaClientError)?.isUnknownTopic == true
+            ? .success(ExternalTopicMetadata()) : .failure(failure(error)))
       }
     }
-    let view = try view()
-    if let failure = view.failure { throw failure }
-    return view
+    let current = try metadata()
+    if let failure = current.failure { throw failure }
+    return current
   }
 
   func failure(_ cause: any Error) -> LogError {
     .remote("reading the Kafka cluster's topic \(name) failed: \(cause)")
   }
 
-  private func look(isFull: Bool) async throws -> View {
+  private func look(isFull: Bool) async throws -> ExternalTopicMetadata {
     let before = state.withLock { $0 }
     let clients =
       try before.clients
@@ -104,47 +88,47 @@ package final class ExternalTopic: Sendable {
     guard partitions.count <= PartitionID.partitionsMaximum else {
       throw LogError.remote("it has more than \(PartitionID.partitionsMaximum) partitions")
     }
-    var view = (try? before.view.get()) ?? View()
-    var firsts = view.extents.map(\.first.value)
-    if isFull || view.failure != nil || firsts.count != partitions.count
+    var metadata = (try? before.metadata.get()) ?? ExternalTopicMetadata()
+    var firsts = metadata.extents.map(\.first.value)
+    if isFull || metadata.failure != nil || firsts.count != partitions.count
       || time.monotonic.since(before.lastFullLook) > Self.lifetime
     {
-      view.settings.apply(kafka: try await clients.settings.settings(of: name.text).compactMapValues(\.value))
+      metadata.settings.apply(
+        kafka: try await clients.settings.settings(of: name.text).compactMapValues(\.value))
       firsts = try await clients.offsets.offsets(at: KafkaPosition.beginning, partitions: partitions)
       state.withLock { $0.lastFullLook = time.monotonic }
     }
     let ends = try await clients.offsets.offsets(at: KafkaPosition.end, partitions: partitions)
-    return View(
+    return ExternalTopicMetadata(
       extents: zip(firsts, ends).map { OffsetRange(first: LogOffset(min($0, $1)), end: LogOffset($1)) },
-      settings: view.settings)
+      settings: metadata.settings)
   }
 
-  private func record(_ outcome: Result<View, LogError>) {
+  private func record(_ outcome: Result<ExternalTopicMetadata, LogError>) {
     let waiters = state.withLock { state -> [UInt64: @Sendable () -> Void] in
       state.looks.ended = state.looks.begun
-      guard case .success(var view) = state.view else {
-        (state.view, state.lastLook) = (outcome, time.monotonic)
+      guard case .success(var metadata) = state.metadata else {
+        (state.metadata, state.lastLook) = (outcome, time.monotonic)
         return [:]
       }
-      let old = view.extents
+      let old = metadata.extents
       switch outcome {
-      case .failure(let error): view.failure = error
+      case .failure(let error): metadata.failure = error
       case .success(let new):
         let pause = time.monotonic.since(exchange(&state.lastLook, with: time.monotonic))
         if pause > Self.lifetime || new.extents.count < old.count
           || zip(new.extents, old).contains(where: { $0.end < $1.end })
         {
-          view.interruptions += 1
+          metadata.interruptions += 1
         }
-        (view.extents, view.settings, view.failure) = (new.extents, new.settings, nil)
+        (metadata.extents, metadata.settings, metadata.failure) = (new.extents, new.settings, nil)
       }
-      state.view = .success(view)
-      return view.extents == old ? [:] : exchange(&state.waiters, with: [:])
+      state.metadata = .success(metadata)
+      return metadata.extents == old ? [:] : exchange(&state.waiters, with: [:])
     }
     for waiter in waiters.values { waiter() }
   }
 
-  /// Calls `function` at the next change of the offsets, or at once if a partition has another end already.
   package func notify(from end: LogOffset, of partition: Int, _ function: @escaping @Sendable () -> Void)
     -> UInt64
   {
@@ -153,14 +137,12 @@ package final class ExternalTopic: Sendable {
       state.waiters[state.tickets] = function
       return state.tickets
     }
-    if (try? view())?.extents.dropFirst(partition).first?.end != end { function() }
+    if (try? metadata())?.extents.dropFirst(partition).first?.end != end { function() }
     return ticket
   }
 
   package func cancelNotification(_ ticket: UInt64) { state.withLock { $0.waiters[ticket] = nil } }
 
-  /// For each partition, the offset of the first record at or after a time; the partition's end if there is
-  /// no such record.
   package func offsets(notBefore time: Int64) async throws(LogError) -> [LogOffset] {
     let extents = try await refresh().extents
     do {
@@ -171,30 +153,29 @@ package final class ExternalTopic: Sendable {
       throw failure(error)
     }
   }
+
+  package func makeCursor() throws -> any ExternalCursor { try KafkaExternalCursor(self) }
 }
 
-/// One reader's positions in the partitions of an external topic.
-package final class ExternalCursor {
+private final class KafkaExternalCursor: ExternalCursor {
   private static let patience = Duration.seconds(20)
 
-  private let topic: ExternalTopic
+  private let topic: KafkaExternalTopic
   private let reader: KafkaTopicReader
   private var places: [Int: (batches: ArraySlice<RecordBatch>, end: Int64)] = [:]
 
-  package init(_ topic: ExternalTopic) throws {
+  init(_ topic: KafkaExternalTopic) throws {
     self.topic = topic
     reader = try KafkaTopicReader(
-      topic.client, topic: topic.name.text, partitions: max(1, try topic.view().extents.count))
+      topic.client, topic: topic.name.text, partitions: max(1, try topic.metadata().extents.count))
   }
 
-  /// Begins to fetch partitions. Starting them together saves a request for each.
-  package func seek(to offsets: [Int: Int64]) async throws(LogError) {
+  func seek(to offsets: [Int: Int64]) async throws(LogError) {
     do { try await reader.seek(to: offsets) } catch { throw topic.failure(error) }
     for (partition, offset) in offsets { places[partition] = ([], offset) }
   }
 
-  /// The next batch that has records from `offsets.lowerBound` on; nil once Kafka has shown that the offsets have no further record.
-  package func batch(of partition: Int, in offsets: Range<Int64>) async throws(LogError) -> RecordBatch? {
+  func batch(of partition: Int, in offsets: Range<Int64>) async throws(LogError) -> RecordBatch? {
     if places[partition] == nil { try await seek(to: [partition: offsets.lowerBound]) }
     let time = SystemTime()
     let began = time.monotonic
@@ -225,13 +206,5 @@ package final class ExternalCursor {
           end: extent.end)
       }
     }
-  }
-}
-
-extension EventLog {
-  /// Returns the external topic of this name; nil unless the configuration lists the topic and the log has no
-  /// topic of that name.
-  package func externalTopic(_ name: TopicName) -> ExternalTopic? {
-    (remote as? KafkaRecords)?.externalTopics[name].flatMap { hasTopic(name) ? nil : $0 }
   }
 }
