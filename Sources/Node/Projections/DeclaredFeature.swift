@@ -93,13 +93,9 @@ package struct DeclaredFeature: NodeFeature {
       await erasures?.progress(from: max(0, first))
     }
     scope.onStop { await erasureCalls.close(by: $0) }
-    scope.every(.seconds(1), "erasures", after: .zero, on: loop) { await running.erasures.advanceIfDue() }
-
+    scope.spawn(on: loop) { await erasures.run() }
     scope.spawn(on: loop) { await catalogue.run() }
-    // The age of a lag counts from the first look at it, which must not be that of a reader.
-    scope.every(.seconds(1), "declared-lag") {
-      for projection in catalogue.projections { _ = projection.condition(following: nil) }
-    }
+    scope.spawn(on: loop) { await catalogue.sampleLags() }
     let folder = try await scope.need(SettingsFeature.self).folder
     // Topics that a file creates must not precede those of the configuration, which the leader's earlier steps create.
     try await scope.whenLeading {

@@ -52,9 +52,15 @@ package struct ProjectionsFeature: NodeFeature {
     guard scope.isServing else { return projections }
     // A rebuild may take long, and must not delay the health reports.
     scope.every(Self.maintenanceInterval, "read-models", on: loop) { try await projections.maintain() }
-    // The nodes that take no reports need current tables too. The job ends once the map is open.
-    scope.every(Self.maintenanceInterval, "volume-map") {
-      if try await projections.openVolumeMap() { throw CancellationError() }
+    // The nodes that take no reports need current tables too. The job begins with the topic, and ends once the map is open.
+    let volumes = try TopicName(VolumesDomain.topicText)
+    scope.spawn {
+      for await _ in log.topicChanges() where log.hasTopic(volumes) { break }
+      await PeriodicJob("volume-map", every: Self.maintenanceInterval, time: scope.time).run(
+        logger: scope.logger
+      ) {
+        if try await projections.openVolumeMap() { throw CancellationError() }
+      }
     }
     if spreadsPartitions {
       scope.every(Self.maintenanceInterval, "silent-writers") { try await engine.endSilentWriters() }

@@ -226,6 +226,7 @@ extension EventLog {
     replica.catalogue.withLock { $0.leaderEpoch = epoch }
     try await begin(epoch, in: partitions.reversed())
     replica.isLeading.withLock { $0 = true }
+    state.withLock { $0.notifyTopicWatchers() }
     // After a disaster, the topic list may be ahead of the other partitions.
     await rewindConsumers()
   }

@@ -68,7 +68,7 @@ public final class EventLog: Sendable {
     var topics: [TopicName: Topic] = [:] {
       didSet {
         (namesByID, topicsVersion) = (nil, topicsVersion + 1)
-        topicWatchers.removeAll { if case .terminated = $0.yield() { true } else { false } }
+        notifyTopicWatchers()
       }
     }
     var topicWatchers: [AsyncStream<Void>.Continuation] = []
@@ -82,6 +82,10 @@ public final class EventLog: Sendable {
     /// The defaults for new topics, if they were changed after the log was opened.
     var topicDefaults: TopicSettings?
     var isClosed = false
+
+    mutating func notifyTopicWatchers() {
+      topicWatchers.removeAll { if case .terminated = $0.yield() { true } else { false } }
+    }
   }
 
   /// The lock file, which excludes other processes.
@@ -207,7 +211,8 @@ public final class EventLog: Sendable {
   /// A number that grows whenever a topic is created, changed or deleted.
   public var topicsVersion: Int { state.withLock { $0.topicsVersion } }
 
-  /// Yields at once, and then whenever `topicsVersion` has grown. It is meant for a few tasks that last as long as the log.
+  /// Yields at once, and then whenever `topicsVersion` has grown or the node has become the leader. It is meant for a few tasks that last
+  /// as long as the log.
   public func topicChanges() -> AsyncStream<Void> {
     AsyncStream(bufferingPolicy: .bufferingNewest(1)) { watcher in
       state.withLock { $0.topicWatchers.append(watcher) }

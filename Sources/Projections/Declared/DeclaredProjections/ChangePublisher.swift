@@ -112,6 +112,8 @@ final class ChangePublisher {
   }
 
   var isReconciled: Bool { topic != nil && mark.stamp == stamp }
+  /// True if `reconcile` has nothing to do until the tables or the role of the node change.
+  var isIdle: Bool { topic == nil ? hasStamp : isReconciled }
 
   /// Publishes the differences between the table and the topic if there may be any, and returns their number. Call it between
   /// transactions.
@@ -181,7 +183,7 @@ final class ChangePublisher {
         try setStamp(hasStamp || !isOrderFree, writer)
         return 0
       }
-      try await watch.wait(on: loop, atMost: Failover.retryInterval)
+      try await watch.wait(on: loop, until: loop.deadline(in: Failover.retryInterval))
     }
     mark.stamp = ""
     try setStamp(false, writer)

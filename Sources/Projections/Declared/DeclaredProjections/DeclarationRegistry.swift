@@ -90,20 +90,36 @@ public final class DeclarationRegistry: TableRegistry {
 
   /// Follows the declarations and the operators' decisions until the task is cancelled. Call it on the loop.
   public func run() async {
-    let changed = AsyncCondition(context.loop)
     // The topics are created with their first events.
-    let topics = context.loop.spawn { [log = context.log] in
-      for await _ in log.topicChanges() { changed.wake() }
+    let topics = context.loop.spawn { [context] in
+      for await _ in context.log.topicChanges() { context.changes.increment() }
     }
     defer { topics.cancel() }
     let names = [DeclarationHistory.topicText, OperatorDecision.topic.text]
     while true {
-      let version = context.log.topicsVersion
-      let watched = names.compactMap { try? context.log.partition(PartitionID(TopicName($0), 0)) }
-      let watch = AppendWatch(watched)
+      var watch = AppendWatch(context.changes)
+      watch.add(names.compactMap { try? context.log.partition(PartitionID(TopicName($0), 0)) })
       await refreshReportingFailure()
-      if context.log.topicsVersion != version && !Task.isCancelled { continue }
-      do { try await watch.wait(on: context.loop, atMost: .seconds(1), or: changed) } catch { return }
+      let pause = failure == nil ? AppendWatch.idleInterval : .seconds(1)
+      do { try await watch.wait(on: context.loop, until: context.time.tick(in: pause)) } catch { return }
+    }
+  }
+
+  /// Samples the lag of the projections once a second while events arrive or wait, until the task is cancelled. The age of a lag
+  /// counts from its first sample, which must not be that of a reader. Call it on the loop.
+  public func sampleLags() async {
+    while true {
+      var watch = AppendWatch(context.changes)
+      // The projection itself reports a topic that is deleted or damaged.
+      watch.add(projections.flatMap { (try? $0.live?.state.revision.partitions(in: context.log)) ?? [] })
+      let isBehind = projections.flatMap(\.partitionStatuses).contains { $0.lag?.events ?? 0 > 0 }
+      do {
+        try await context.time.sleep(until: context.time.tick(in: .seconds(1)))
+        if isBehind { continue }
+        try await watch.wait(on: context.loop, until: context.time.tick(in: AppendWatch.idleInterval))
+      } catch {
+        return
+      }
     }
   }
 
@@ -134,7 +150,9 @@ public final class DeclarationRegistry: TableRegistry {
     if state.withLock({ $0.isClosed }) { throw EngineError.closed }
     var history = history
     try await history.update(from: context.log.events)
-    if history.next != self.history.next && !context.log.acceptsAppends {
+    let hasGrown = history.next != self.history.next
+    defer { if hasGrown { context.changes.increment() } }
+    if hasGrown && !context.log.acceptsAppends {
       // A follower may get a declaration before the topics that it reads. Without a leader, the projection waits for them itself.
       try? await context.log.confirmSettings()
     }

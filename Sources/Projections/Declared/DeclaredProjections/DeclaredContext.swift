@@ -41,6 +41,8 @@ final class DeclaredContext: Sendable {
   /// Builds take turns, a transaction at a time, so that together they use one core for writing.
   let buildTurns = AsyncSemaphore(permits: 1)
   let history = LockedValue(DeclarationHistory())
+  /// Counts the changes that give idle tasks work: of the topics, the node's role, the declarations and the tables in use.
+  let changes = ChangeCounter()
   let owner = LockedValue(Owner())
   let copies = TemporaryCopies()
 

@@ -2,6 +2,7 @@ import Core
 import Database
 import Declarations
 import Log
+import Observability
 import Projections
 import Runtime
 
@@ -19,7 +20,7 @@ extension DeclaredProjection {
     try await snapshots.readNewest()
     var pause = Duration.zero
     while true {
-      try await context.time.sleep(for: .seconds(1) + exchange(&pause, with: .zero))
+      try await context.time.sleep(until: context.time.tick(in: .seconds(1) + exchange(&pause, with: .zero)))
       guard let live, state.withLock({ $0.lifeCycle.damage == nil }) else { continue }
       let began = context.time.monotonic
       do {
@@ -46,7 +47,7 @@ extension DeclaredProjection {
     var (held, heldAt, movedAt) = (Positions(), context.time.monotonic, context.time.monotonic)
     var seen = Positions()
     while true {
-      try await context.time.sleep(for: .seconds(1))
+      try await context.time.sleep(until: context.time.tick(in: .seconds(1)))
       await observeBuild()
       if context.engine.observesTables || live?.isObserved == true { continue }
       // The other tasks report a database that cannot be reached.

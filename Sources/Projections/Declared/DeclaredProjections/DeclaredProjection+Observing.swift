@@ -1,12 +1,13 @@
 import Core
 import Database
 import Log
+import Observability
 import Projections
 import Runtime
 
 /// With PostgreSQL, a follower in a cluster serves the tables that the leader writes.
 extension DeclaredProjection {
-  /// The longest time for which a new role of the node, or progress after a long standstill, goes unnoticed.
+  /// The longest time for which progress after a long standstill goes unnoticed.
   private static let pauseMaximum = Duration.milliseconds(250)
   /// The time between two looks at the whole state, which costs much more than the positions.
   private static let stateInterval = Duration.seconds(1)
@@ -19,7 +20,9 @@ extension DeclaredProjection {
   func observe(_ entry: DeclarationHistory.Entry) async throws {
     var backoff = Backoff(.milliseconds(5), upTo: Self.pauseMaximum)
     var (due, misses) = (context.time.monotonic, 0)
-    while try await !context.engine.claimTables() {
+    while true {
+      var watch = AppendWatch(context.changes)
+      if try await context.engine.claimTables() { return }
       if context.time.monotonic >= due {
         // A single miss may be a drop that has yet to arrive in this node's log.
         misses = try await observeState(of: entry) ? 0 : misses + 1
@@ -27,12 +30,12 @@ extension DeclaredProjection {
           $0.lifeCycle.record(.observed)
           $0.live.failure = misses > 1 ? Self.lostTables : $0.live.tables?.state.storedFailure
         }
-        due = context.time.monotonic.advanced(by: Self.stateInterval)
+        due = context.time.tick(in: Self.stateInterval)
       }
-      let watch = AppendWatch(try live?.state.revision.partitions(in: context.log) ?? [])
+      watch.add(try live?.state.revision.partitions(in: context.log) ?? [])
       guard let live, try !live.state.positions.reaches(live.state.revision.ends(in: context.log)) else {
         clearFailure(\.build)
-        try await watch.wait(on: context.loop, atMost: Self.pauseMaximum)
+        try await watch.wait(on: context.loop, until: due)
         continue
       }
       if try await live.observePositions() { backoff.reset() }

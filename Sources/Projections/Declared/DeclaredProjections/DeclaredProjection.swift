@@ -116,13 +116,15 @@ public final class DeclaredProjection: Sendable {
   // MARK: Tasks
 
   func update(_ change: (inout State) -> Void = { _ in }) {
-    let count = state.withLock { state in
+    let (count, isReplaced) = state.withLock { state in
+      let (tables, chosen) = (state.live.tables, state.chosen)
       change(&state)
       state.newestUsed = max(state.newestUsed, state.live.tables?.state.revision.number ?? 0)
       state.changes += 1
-      return state.changes
+      return (state.changes, state.live.tables !== tables || state.chosen != chosen)
     }
     notifier.advance(to: count)
+    if isReplaced { context.changes.increment() }
   }
 
   /// Returns false if the condition does not hold in time.

@@ -399,30 +399,3 @@ private final class BatchQueue {
     if batches.isEmpty { batches = [] }
   }
 }
-
-/// The ends of some partitions. Take them before reading, so that the wait afterwards misses no append.
-struct AppendWatch {
-  private let ends: [(any SourcePartition, LogOffset)]
-  /// Requests whose next arrival ends the wait too.
-  var appends: PendingAppends?
-
-  init(_ partitions: [any SourcePartition]) { ends = partitions.map { ($0, $0.extent().end) } }
-
-  /// Returns when one of the partitions has grown, when `other` is woken, or after the timeout. Call it on `loop`.
-  func wait(on loop: EventLoop, atMost timeout: Duration, or other: AsyncCondition? = nil)
-    async throws(CancellationError)
-  {
-    let condition = other ?? AsyncCondition(loop)
-    var tickets: [(any SourcePartition, UInt64)] = []
-    defer { for (partition, ticket) in tickets { partition.cancelNotification(ticket) } }
-    for (partition, end) in ends {
-      if let ticket = partition.notify(from: end, { _ = loop.post { _ in condition.wake() } }) {
-        tickets.append((partition, ticket))
-      } else if partition.extent().end > end && !Task.isCancelled {
-        return
-      }
-    }
-    if appends?.notify({ _ = loop.post { _ in condition.wake() } }) == false { return }
-    if await condition.wait(until: loop.deadline(in: timeout)) == .cancelled { throw CancellationError() }
-  }
-}

@@ -26,7 +26,7 @@ final class TablesApplier {
   /// Rolls back a transaction in which the tables have refused an event that stops the projection.
   private struct Stop: Error { let event: RejectedEvent }
 
-  /// The longest time for which a new partition, or a new role of the node, goes unnoticed.
+  /// The time between two attempts while events wait, as for an open transaction or for a leader.
   private static let lookupInterval = Duration.milliseconds(250)
 
   private(set) var state: TablesState
@@ -126,14 +126,15 @@ final class TablesApplier {
     input.value.reader.erased[topic] = records
   }
 
-  /// Applies the next events, or waits a moment for some.
+  /// Applies the next events, or waits for some.
   ///
   /// - Parameter turns: a permit of it is held while the tables are written.
   func step(taking turns: AsyncSemaphore? = nil, beforeWaiting: () -> Void = {}) async throws {
     try Task.checkCancellation()
     let (log, order) = (context.log, state.revision.orderTopic)
-    var watch = AppendWatch(
-      try state.revision.partitions(in: log) + (log.hasTopic(order) ? log.sourcePartitions(of: order) : []))
+    var watch = AppendWatch(context.changes)
+    let sources = try state.revision.partitions(in: log)
+    watch.add(try sources + (log.hasTopic(order) ? log.sourcePartitions(of: order) : []))
     watch.appends = appends
     try await reconcileChanges()
     let wasAhead = readAhead != nil
@@ -141,7 +142,8 @@ final class TablesApplier {
     if chunk.positions == state.positions {
       if wasAhead { return }
       beforeWaiting()
-      return try await watch.wait(on: store.loop, atMost: Self.lookupInterval)
+      let pause = isIdle(at: sources) ? AppendWatch.idleInterval : Self.lookupInterval
+      return try await watch.wait(on: store.loop, until: context.time.tick(in: pause))
     }
     try await apply(&chunk, taking: turns)
     // A build may come into use after any step.
@@ -150,6 +152,12 @@ final class TablesApplier {
       try await apply(&chunk, taking: turns)
     }
     await store.loop.yield()
+  }
+
+  /// True if the tables in use have no work before the next notification. An external topic sends none when it becomes unreadable.
+  private func isIdle(at sources: [any SourcePartition]) -> Bool {
+    appends?.isEmpty == true && publishers.allSatisfy(\.isIdle)
+      && sources.allSatisfy { $0 is Partition && $0.extent().end.value <= state.positions[$0.id, default: 0] }
   }
 
   /// While there is a backlog, the next chunk is decoded on another thread.

@@ -3,6 +3,7 @@ import Database
 import Declarations
 import Disk
 public import Log
+import Observability
 import Projections
 import Protobuf
 import Publishing
@@ -43,7 +44,7 @@ public final class ErasureWorker: Sendable {
   private let groupOffsets: GroupOffsets
   private let working = AsyncMutex()
   private let nextStep = LockedValue<(step: ErasureStep, index: Int, due: MonotonicInstant)?>(nil)
-  private let lastCheck = LockedValue<(steps: Int, time: MonotonicInstant, progress: ErasureProgress)?>(nil)
+  private let lastCheck = LockedValue<(steps: Int, next: MonotonicInstant, progress: ErasureProgress)?>(nil)
   private var context: DeclaredContext { registry.context }
 
   public init(_ registry: DeclarationRegistry, groupOffsets: @escaping GroupOffsets) {
@@ -57,16 +58,26 @@ public final class ErasureWorker: Sendable {
     registry.history.hasAllErasureSteps ? nil : registry.history.erasures.count - 1
   }
 
-  public func advanceIfDue() async {
-    let (steps, now) = (registry.history.erasures.count, context.time.monotonic)
-    if steps == 0 { return }
-    if let last = lastCheck.withLock({ $0 }), last.steps == steps, last.progress.pending.isEmpty,
-      now.since(last.time) < Self.checkInterval
-    {
-      return
+  /// Carries out the erasures as the log records them, until the task is cancelled. Call it on the registry's loop.
+  public func run() async {
+    while true {
+      let watch = AppendWatch(context.changes)
+      let next = await advanceIfDue()
+      do { try await watch.wait(on: context.loop, until: next) } catch { return }
+    }
+  }
+
+  /// Returns the time of the next check.
+  private func advanceIfDue() async -> MonotonicInstant {
+    let steps = registry.history.erasures.count
+    if steps == 0 { return .never }
+    if let last = lastCheck.withLock({ $0 }), last.steps == steps, context.time.monotonic < last.next {
+      return last.next
     }
     let progress = await advance(from: 0)
-    lastCheck.withLock { $0 = (steps, now, progress) }
+    let next = context.time.tick(in: progress.pending.isEmpty ? Self.checkInterval : .seconds(1))
+    lastCheck.withLock { $0 = (steps, next, progress) }
+    return next
   }
 
   /// Works on all steps that the cluster has from an index on, and returns what is left.
