@@ -3,8 +3,6 @@ import CommandLine
 package import Core
 import Crypto
 import Disk
-package import Etcd
-import KafkaLog
 package import LibP2P
 package import Lifecycle
 package import Log
@@ -42,19 +40,14 @@ package final class ClusterControl: Sendable {
 
   package let cluster: UUID
   package let own: Roster.Node
-  /// The client of etcd; nil if the log is in a Kafka cluster.
-  package let client: EtcdClient?
-  /// The supervisor of this node's etcd member; nil if the cluster uses an existing etcd, or no etcd.
-  package let etcd: EtcdKeeper?
+  package let membership: any ClusterMembership
   /// The monitor of this node's fitness to lead; nil on a witness.
   package let fitness: FitnessMonitor?
   private let restart: ProcessRestart
   /// The node's log; nil on a witness.
   private let log: EventLog?
   private let services: any MemberServices
-  private let keys: SharedKeyStore
-  /// The encryption of the keys that are stored in Kafka; nil unless the log is in a Kafka cluster.
-  private let sealedKeys: SealedKeys?
+  let keys: SharedKeyStore
   /// The router of control requests. It uses the connections of the replicator, which witnesses have too.
   private let calls: CallRouter
   private let method: PeerMethod<ControlRequest, ControlResponse>
@@ -64,13 +57,17 @@ package final class ClusterControl: Sendable {
   private let attachment = LockedValue(Attachment())
 
   package init(
-    cluster: UUID, own: Roster.Node, client: EtcdClient?, etcd: EtcdKeeper?, fitness: FitnessMonitor?,
+    cluster: UUID, own: Roster.Node, membership: any ClusterMembership, fitness: FitnessMonitor?,
     restart: ProcessRestart, log: EventLog?, services: any MemberServices, keys: SharedKeyStore,
-    sealedKeys: SealedKeys?, _ scope: FeatureScope
+    _ scope: FeatureScope
   ) {
-    (self.cluster, self.own, self.client, self.etcd) = (cluster, own, client, etcd)
+    self.cluster = cluster
+    self.own = own
+    self.membership = membership
     (self.fitness, self.restart, self.log, self.services) = (fitness, restart, log, services)
-    (self.keys, self.sealedKeys, logger, time) = (keys, sealedKeys, scope.logger, scope.time)
+    self.keys = keys
+    logger = scope.logger
+    time = scope.time
     calls = CallRouter(on: scope.loops, metrics: scope.metrics, patience: .zero)
     method = PeerMethod("control", calls)
     method.serve { [weak self] request, source in
@@ -104,8 +101,6 @@ package final class ClusterControl: Sendable {
       return replicator
     }
   }
-
-  package var isOnKafka: Bool { client == nil }
 
   // MARK: Requests of operators
 
@@ -157,21 +152,8 @@ package final class ClusterControl: Sendable {
     return try await wait(for: replicator.status.leadership.roster.dataNodes) { $0.keysVersion >= version }
   }
 
-  /// Exchanges the shared keys with the leader if their versions differ. After a failover, the follower may
-  /// have the newer keys. On a Kafka cluster, all nodes take the keys from Kafka instead.
-  package func followKeys() async throws {
-    if let sealedKeys, let kafka = try replicator as? KafkaReplicator {
-      guard let found = await kafka.installation(), found.cluster == cluster else { return }
-      let stored = try SharedKeys(in: sealedKeys.open(found.sealedKeys, of: cluster), rings: keys.ringPaths)
-      if stored.version > keys.version { try await keys.merge(stored) }
-      return
-    }
-    guard let leader = try replicator.status.activeLeader, leader != own.id,
-      let report = await report(of: leader),
-      report.leads, report.keysVersion != keys.version
-    else { return }
-    try await keys.merge(askLeader(.exchangeKeys(keys.current())).keys)
-  }
+  /// Brings this node's shared keys up to date.
+  package func followKeys() async throws { try await membership.followKeys(self) }
 
   /// Waits a limited time for the connected nodes to report a change, and returns the names of all nodes that have not reported it.
   private func wait(for nodes: [Roster.Node], until isDone: (ControlResponse) -> Bool) async throws
@@ -234,15 +216,15 @@ package final class ClusterControl: Sendable {
       return lag
     }
     guard let change = request.change else {
-      response.lacksEtcdData = try await etcd?.hasUsableData() == false
-      response.trustedNodes = etcd?.trustedNodes ?? []
+      try await membership.describe(in: &response)
       response.keysVersion = keys.version
       response.release = VarveVersion.text
       services.describe(in: &response)
       if let obstacle = status.obstacle { response.obstacle = obstacle }
-      let (members, replica) = (status.leadership.inSync, log?.replica?.replica)
+      let members = membership.committingReplicas(in: status.leadership)
+      let replica = log?.replica?.replica
       response.hasLostLog =
-        !isOnKafka && members.contains { $0.node == own.id } && !members.contains { $0.replica == replica }
+        members.contains { $0.node == own.id } && !members.contains { $0.replica == replica }
       if let damaged = log?.partitions.first(where: { $0.damage != nil }) {
         response.damagedPartition = damaged.id.description
       }
@@ -260,10 +242,10 @@ package final class ClusterControl: Sendable {
       case .audit(let entry): try await services.audit(entry)
       case .replaceKeys:
         try status.leadership.roster.requireDataNode(sender)
-        try await replaceKeysAsLeader()
+        try await membership.replaceKeys(self)
         response.keysVersion = keys.version
       case .exchangeKeys(let theirs):
-        if isOnKafka { throw CommandFailure(.data, "nodes on a Kafka cluster take their keys from Kafka") }
+        try membership.requireKeyExchange()
         try status.leadership.roster.requireDataNode(sender)
         let merged = try await keys.merge(theirs)
         // Check the sender again: it may have been removed while the request waited, and must not get keys
@@ -276,20 +258,6 @@ package final class ClusterControl: Sendable {
       response.refusal = Refusal(error)
     }
     return response
-  }
-
-  /// Replaces the shared keys. If the log is in Kafka, the new keys are stored there before any node uses
-  /// them, since all data directories may be lost at any moment.
-  private func replaceKeysAsLeader() async throws {
-    guard let sealedKeys, let kafka = try replicator as? KafkaReplicator else {
-      return try await keys.replace()
-    }
-    try await kafka.changeInstallation { [cluster, rings = keys.ringPaths] installation in
-      let files = try sealedKeys.open(installation.sealedKeys, of: cluster)
-      let new = try SharedKeys(in: files, rings: rings).replaced()
-      installation.sealedKeys = try sealedKeys.seal(new.stored(in: files), of: cluster)
-    }
-    try await followKeys()
   }
 
   private func requireLeadership(_ status: ReplicationStatus) throws {
@@ -315,8 +283,7 @@ package final class ClusterControl: Sendable {
   {
     let replicator = try replicator
     @Sendable func removal(_ roster: inout Roster) throws {
-      // On a Kafka cluster no commit needs a node's copy.
-      let needed = isOnKafka ? [] : replicator.status.leadership.inSync.map(\.node)
+      let needed = membership.committingReplicas(in: replicator.status.leadership).map(\.node)
       try roster.remove(name, leader: replicator.id, inSync: needed, successor: successor)
     }
     await removing.lock()
@@ -324,12 +291,9 @@ package final class ClusterControl: Sendable {
     var trial = replicator.status.leadership.roster
     let node = try trial.node(named: name)
     try removal(&trial)
-    defer { etcd?.endDismissal() }
+    defer { membership.endRemoval() }
     try await services.remove(node, from: self, reason: reason, isForced: isForced) {
-      // The node's etcd member is removed first. The member may be needed for the quorum, and nodes look for
-      // etcd only among the nodes of the roster.
-
-      try await etcd?.dismissMember(of: name)
+      try await membership.beginRemoval(of: name)
       try await replicator.changeRoster(removal)
       logger.info("node removed", ["node": .string(name)])
     }
@@ -344,8 +308,7 @@ package final class ClusterControl: Sendable {
     else { throw CommandFailure(.data, "\(name) is not in sync, so it cannot lead") }
     if let failure = status.storeFailure {
       throw CommandFailure(
-        .unavailable,
-        "no leader can be elected while \(isOnKafka ? "Kafka" : "etcd") is unavailable: \(failure)")
+        .unavailable, "no leader can be elected while \(membership.engineName) is unavailable: \(failure)")
     }
     logger.info("transferring leadership", ["node": .string(name)])
     restart.beginTransfer(to: successor, handicap: handicap)
@@ -369,8 +332,8 @@ package final class ClusterControl: Sendable {
     let (replicator, now) = (try replicator, time.wall)
     try requireLeadership(replicator.status)
     let node = try Roster.Node(request.node)
-    if isOnKafka && node.isWitness { throw CommandFailure(.data, "nodes on a Kafka cluster need no witness") }
-    let maximum = isOnKafka ? Roster.nodesMaximumOnKafka : Roster.nodesMaximum
+    try membership.requireAdmissible(node)
+    let maximum = membership.nodesMaximum
     let former = request.formerID.isEmpty ? nil : try PeerID(parsing: request.formerID)
     var response = JoinResponse()
     // The files are read first, so that an error leaves the roster as it is.

@@ -159,15 +159,14 @@ package final class FitnessMonitor: Sendable {
   /// without. Any other node that is short of space stops copying the records instead.
   private func limitRecords(_ control: ClusterControl) throws {
     let leadership = try control.replicator.status.leadership
-    let (members, budget) = (
-      leadership.inSync.map { leadership.roster.name(of: $0.node) }, space.withLock { $0 }
-    )
-    let spare = control.isOnKafka ? members.count : max(0, members.count - leadership.roster.inSyncMinimum)
+    let membership = control.membership
+    let members = membership.committingReplicas(in: leadership).map { leadership.roster.name(of: $0.node) }
+    let budget = space.withLock { $0 }
+    let spare = max(0, members.count - membership.inSyncMinimum(of: leadership.roster))
     guard budget.isFull || state.withLock({ $0.fullNodes.intersection(members).count }) > spare else {
       return log.setShortage(nil)
     }
-    // On Kafka a node can lead, and so delete, only after it has copied everything.
-    let isDispensable = !control.isOnKafka && (spare > 0 || !members.contains(control.own.name))
+    let isDispensable = membership.mayStopCopying(control.own.id, in: leadership)
     log.setShortage(SpaceShortage(exempt: essential, refusesCopies: budget.isExhausted && isDispensable))
   }
 }

@@ -114,30 +114,6 @@ extension NodeConfiguration {
       return try ClusterDirectory(in: dataPath).node().isWitness ? .witness : .member
     }
   }
-
-  /// Throws if the configuration lacks the system in which the cluster elects its leader.
-  func requireEngineOfCluster() throws {
-    let directory = ClusterDirectory(in: dataPath)
-    if isOnKafka { _ = try sealedKeys() }
-    if cluster.bootstrap.secret != nil, cluster.bootstrap.nodes.isEmpty,
-      eventLog.kafka.cluster.brokers.isEmpty
-    {
-      throw CommandFailure(
-        .configuration, "cluster.bootstrap.secret needs cluster.bootstrap.nodes or event_log.kafka.brokers")
-    }
-    guard isInCluster, !isOnKafka else { return }
-    if try directory.isOnKafka {
-      throw CommandFailure(
-        .configuration, "the events of this node are in a Kafka cluster",
-        hint: "set event_log.engine to kafka, or move the events back with `varve log migrate from-kafka`")
-    }
-    // Such a node would follow and count as in sync, but could never be elected.
-    guard cluster.etcd.isSupervised, try directory.usesExistingEtcd else { return }
-    throw CommandFailure(
-      .configuration, "this node's cluster uses an existing etcd, but cluster.etcd.endpoints is not set",
-      hint: "set it as it was for `varve cluster init`")
-  }
-
 }
 
 extension Roster.Node {

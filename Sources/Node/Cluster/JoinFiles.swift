@@ -50,9 +50,8 @@ package struct JoinFiles {
     return digests
   }
 
-  /// A witness never leads, so it gets no secret. A node on a Kafka cluster has its keys before it joins.
+  /// A witness never leads, so it gets no secret.
   func collect(for node: Roster.Node) throws -> [JoinResponse.File] {
-    if try directory.isOnKafka { return [] }
     let contents = try node.isWitness ? entries([.existingEtcd]) : entries(Self.given) + sharedFiles()
     return contents.map { JoinResponse.File($0, $1) }
   }

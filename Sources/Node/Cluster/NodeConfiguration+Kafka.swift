@@ -9,11 +9,6 @@ import Observability
 package import Runtime
 
 extension NodeConfiguration {
-  package var isOnKafka: Bool { eventLog.engine == .kafka }
-
-  /// True if the node joins again by itself after a removal, which its mere absence can cause.
-  package var isReplaceable: Bool { isOnKafka && files.disks.isEmpty }
-
   /// Kafka has only the keys that nodes have made. A node without the operator's keys must not join, since it might lead.
   func requireKeyFiles() throws {
     let named = [

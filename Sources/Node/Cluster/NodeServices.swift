@@ -19,6 +19,7 @@ import Topology
 /// Connects the membership of the cluster with the features that it concerns: the topology, the file system and the blobs.
 struct NodeServices: MemberServices {
   let name: String
+  let engine: any ReplicationEngine
   /// The keys and services that all data nodes should have alike.
   let setup: LockedValue<[String: String]>
   let features: Features
@@ -57,7 +58,7 @@ struct NodeServices: MemberServices {
     let directory = ClusterDirectory(in: features.context.data)
     return try await features.context.loops.pool.perform {
       try directory.repair(keys: SharedKey.allCases, logger: logger)
-      return try JoinFiles(directory).collect(for: node)
+      return try engine.joinFiles(for: node)
     }
   }
 

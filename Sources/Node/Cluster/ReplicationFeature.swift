@@ -3,8 +3,6 @@ import Capture
 import Core
 package import Crypto
 import Database
-import Etcd
-import KafkaLog
 import LibP2P
 package import Lifecycle
 import Log
@@ -15,16 +13,14 @@ import Observability
 package import Runtime
 import Sync
 
-/// The node's part in a cluster: the replicator, and the member of etcd unless the log is in a Kafka cluster.
+/// The node's part in a cluster: the replicator and the control plane. A `ReplicationEngine` takes the steps in which
+/// etcd and Kafka differ.
 package struct ReplicationFeature: NodeFeature {
   package static let name = "replication"
   package static let roles = Set(NodeRole.allCases)
   package static let notInSync = "not in sync"
-  private static let membersInterval = Duration.milliseconds(500)
-  private static let memberCheckInterval = Duration.seconds(2)
   private static let keysInterval = Duration.seconds(1)
   private static let progressInterval = Duration.seconds(5)
-  private static let kafkaTimeInterval = Duration.seconds(600)
 
   private let node: NodeConfiguration
   private var configuration: ClusterConfiguration { node.cluster }
@@ -54,6 +50,12 @@ package struct ReplicationFeature: NodeFeature {
       scope.provide(try await scope.openSharedKeys(node))
       return nil
     }
+    return try await start(node.engine, restart, scope)
+  }
+
+  private func start(_ engine: some ReplicationEngine, _ restart: ProcessRestart, _ scope: FeatureScope)
+    async throws -> Replication
+  {
     let (cluster, key, stored, leadership) = try await scope.loops.pool.perform { [directory] in
       (try directory.clusterID(), try directory.key(), try directory.node(), try directory.leadership())
     }
@@ -61,36 +63,25 @@ package struct ReplicationFeature: NodeFeature {
     // Busy gateways must not delay the requests of an election.
     let loop = try EventLoop.start(name: "etcd", pool: scope.loops.pool, time: scope.time)
     scope.onStop { _ in await loop.shutdown() }
-    let own = node.isOnKafka ? try await node.relocated(stored, on: loop) : stored
+    let own = try await engine.locate(stored, on: loop)
     if own != stored {
       try await scope.loops.pool.perform { [directory] in try directory.store(own, of: cluster) }
     }
     let address = try await configuration.listenAddress(for: own.address, on: loop)
-    let store =
-      node.isOnKafka
-      ? nil
-      : try EtcdLeadershipStore(
-        cluster: cluster, own: own, roster: leadership.roster, configuration.etcd, directory: directory,
-        on: loop,
-        logger: scope.logger)
-
-    let settings = EtcdServerSettings(own, listenAddress: address, configuration.etcd, directory: directory)
-    let etcd = try await etcdKeeper(settings, store: store, on: loop, scope.logger)
-    if let etcd {
-      restart.keep(etcd)
-      scope.onStop { _ in if restart.successor == nil { await etcd.stop() } }
-      try await etcd.start()
-    }
+    let member = StartingMember(
+      cluster: cluster, own: own, roster: leadership.roster, listenAddress: address, log: log,
+      restart: restart, loop: loop)
+    let membership = try await engine.openMembership(for: member, scope)
 
     let setup = LockedValue(Dictionary(services.map { ("the service \($0)", "") }) { first, _ in first })
     let keys = try await openKeys(reportingIn: setup, scope)
     let space = try await scope.need(DiskFeature.self)
     let fitness = try log.map { try monitorFitness(of: $0, space: space, restart, on: loop, scope) }
     let control = ClusterControl(
-      cluster: cluster, own: own, client: store?.client, etcd: etcd, fitness: fitness, restart: restart,
-      log: log,
-      services: NodeServices(name: own.name, setup: setup, features: scope.features, logger: scope.logger),
-      keys: keys, sealedKeys: node.isOnKafka ? try node.sealedKeys() : nil, scope)
+      cluster: cluster, own: own, membership: membership, fitness: fitness, restart: restart, log: log,
+      services: NodeServices(
+        name: own.name, engine: engine, setup: setup, features: scope.features, logger: scope.logger),
+      keys: keys, scope)
     var options = ReplicatorConfiguration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
     options.timing = ReplicationTiming(electionTimeout: configuration.electionTimeout)
@@ -98,17 +89,7 @@ package struct ReplicationFeature: NodeFeature {
     options.handlers[ClockComparison.protocolName] = { try await ClockComparison.respond(on: $0) }
     options.time = scope.time
     if configuration.catchUpRate > 0 { options.catchUpRate = max(configuration.catchUpRate, 1 << 20) }
-    let replicator: any ClusterReplicator =
-      if let log, store == nil {
-        try await kafkaReplicator(options, as: own, log: log, restart, scope)
-      } else if let store {
-        try PeerReplicator(options, log: log, store: store, logger: scope.logger, registry: scope.metrics) {
-          _ in
-          restart.restart()
-        }
-      } else {
-        preconditionFailure("no witness moves to a Kafka cluster")
-      }
+    let replicator = try await engine.makeReplicator(options, for: member, in: membership, scope)
     control.attach(replicator)
     for watched in [loop, replicator.loop] { scope.provide(watched) }
     scope.onStop { [logger = scope.logger] _ in
@@ -132,19 +113,9 @@ package struct ReplicationFeature: NodeFeature {
     }
 
     scope.spawn(on: loop) { [logger = scope.logger] in
-      await remember(
-        replicator, since: leadership, client: etcd == nil ? nil : store?.client, on: loop, logger)
+      await remember(replicator, since: leadership, in: membership, on: loop, logger)
     }
-    if let etcd {
-      scope.every(Self.memberCheckInterval, "etcd-check", on: loop) { try await etcd.checkMember() }
-      scope.every(Self.membersInterval, "etcd-members", after: .zero, on: loop) {
-        guard etcd.isLookDue(at: replicator.status), let members = try await etcd.followMembers(),
-          replicator.status.role == .leader
-        else { return }
-        let reports = await control.reports()
-        try await etcd.adjust(members, to: replicator.status.leadership.roster, reports: reports)
-      }
-    }
+    try engine.supervise(membership, control, on: loop, scope)
     if log != nil {
       scope.every(Self.keysInterval, "shared-keys", on: loop) { try await control.followKeys() }
       scope.every(Self.progressInterval, "catch-up", on: loop) { [logger = scope.logger] in
@@ -159,7 +130,7 @@ package struct ReplicationFeature: NodeFeature {
     scope.every(.seconds(1), "data-directory", on: loop) {
       try await loop.pool.perform { restart.endIfDeleted() }
     }
-    scope.reportHealth { Self.health(replicator.status, etcdFailure: etcd?.failure, isOnKafka: store == nil) }
+    scope.reportHealth { Self.health(replicator.status, membership) }
     scope.logger.info(
       "replication started",
       [
@@ -212,55 +183,16 @@ package struct ReplicationFeature: NodeFeature {
     return fitness
   }
 
-  /// Returns nil unless the nodes run etcd themselves.
-  private func etcdKeeper(
-    _ settings: EtcdServerSettings, store: EtcdLeadershipStore?, on loop: EventLoop, _ logger: Logger
-  ) async throws -> EtcdKeeper? {
-    guard let store, store.isSupervised else { return nil }
-    let places = try await loop.pool.perform { [directory] in
-      [directory.path, MachineMemory.directory(for: directory.data, logger: logger)].compactMap(\.self)
-    }
-    return EtcdKeeper(settings, store: store, markDirectories: places, on: loop, logger: logger)
-  }
-
-  private func kafkaReplicator(
-    _ options: ReplicatorConfiguration, as own: Roster.Node, log: EventLog, _ restart: ProcessRestart,
-    _ scope: FeatureScope
-  ) async throws -> KafkaReplicator {
-    let (kafka, pool) = (try node.connectToKafka(logger: scope.context.logger("log")), scope.loops.pool)
-    scope.onStop { _ in await kafka.close() }
-    let stored = LockedValue(try await pool.perform { [directory] in try directory.kafkaTime() })
-    let replicator = try KafkaReplicator(
-      options, advertised: own.address, log: log, in: kafka, currentAt: stored.withLock { $0 },
-      logger: scope.logger, registry: scope.metrics
-    ) { _ in restart.restart() }
-    scope.every(.seconds(1), "kafka-time") { [directory] in
-      guard let time = replicator.currentAt,
-        .seconds(abs(time.seconds - (stored.withLock { $0 }?.seconds ?? 0))) >= Self.kafkaTimeInterval
-      else { return }
-      try await pool.perform { try directory.storeKafkaTime(time) }
-      stored.withLock { $0 = time }
-    }
-    guard node.isReplaceable else { return replicator }
-    scope.every(.seconds(1), "own-removal") { [directory] in
-      let known = replicator.status.leadership
-      guard known.roster[own.id] == nil else { return }
-      // `KafkaEnrollment` finds this value at the next start.
-      try await pool.perform { try directory.store(known) }
-      replicator.restart(because: "this node was removed from the cluster, and joins again")
-    }
-    return replicator
-  }
-
   /// Stores each new value, so that the next start knows the nodes before it reaches etcd or Kafka.
   private func remember(
-    _ replicator: any ClusterReplicator, since first: Leadership, client: EtcdClient?, on loop: EventLoop,
+    _ replicator: any ClusterReplicator, since first: Leadership, in membership: some ClusterMembership,
+    on loop: EventLoop,
     _ logger: Logger
   ) async {
     var stored = first
     for await status in replicator.statuses where status.leadership != stored {
       let value = status.leadership
-      client?.setEndpoints(value.roster.nodes.map(\.etcdEndpoint))
+      membership.follow(value.roster)
       stored = value
       await remember(value, on: loop, logger)
     }
@@ -272,15 +204,14 @@ package struct ReplicationFeature: NodeFeature {
     }
   }
 
-  private static func health(_ status: ReplicationStatus, etcdFailure: String?, isOnKafka: Bool)
-    -> HealthState
+  private static func health(_ status: ReplicationStatus, _ membership: some ClusterMembership) -> HealthState
   {
     let (roster, inSync) = (status.leadership.roster, status.leadership.inSync.map(\.node))
     let dataNodes = roster.dataNodes
     var reasons = [
-      etcdFailure, status.storeFailure.map { "\(isOnKafka ? "Kafka" : "etcd") is unavailable: \($0)" },
+      membership.failure, status.storeFailure.map { "\(membership.engineName) is unavailable: \($0)" },
     ].compactMap(\.self)
-    if inSync.count < min(dataNodes.count, isOnKafka ? .max : Leadership.inSyncMaximum) {
+    if inSync.count < min(dataNodes.count, membership.inSyncMaximum) {
       let behind = dataNodes.filter { !inSync.contains($0.id) }.map(\.name)
       reasons.append("\(notInSync): \(behind.joined(separator: ", "))")
     }

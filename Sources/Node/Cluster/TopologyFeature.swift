@@ -21,15 +21,13 @@ struct TopologyFeature: NodeFeature {
   private static let membersInterval = Duration.seconds(1)
 
   private let labels = FailureDomainLabels()
-  /// Set on a Kafka cluster, whose nodes begin without `varve cluster init`.
   private let creation: TopologyCommand?
-  /// Set on a Kafka cluster.
   private let absent: AbsentNodes?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    let files = configuration.files
-    absent = configuration.isOnKafka ? AbsentNodes(rebuildDelay: files.rebuildDelay) : nil
-    creation = configuration.isOnKafka ? .create(name: files.cluster, policy: try files.clusterPolicy()) : nil
+    let engine = configuration.engine
+    absent = engine.absentNodes()
+    creation = try engine.topologyCreation()
   }
 
   func start(_ scope: FeatureScope) async throws -> DomainService<TopologyDomain> {

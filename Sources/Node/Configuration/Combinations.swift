@@ -7,8 +7,7 @@ extension NodeConfiguration {
     let bootstraps = !cluster.bootstrap.nodes.isEmpty
     try checkCombinations(inCluster: bootstraps)
     try logDirectories.requireOwnFormat()
-    try requireEngineOfCluster()
-    if isOnKafka { try requireKeyFiles() }
+    try engine.checkConfiguration()
     _ = try defaultTopicSettings()
     for port in ClientPort.allCases { _ = try tlsEntry(of: port) }
     // A node of a cluster may not have copied the principals yet.

@@ -103,6 +103,19 @@ package struct NodeConfiguration: ConfigurationSection {
 extension NodeConfiguration {
   package var dataPath: FilePath { FilePath(data) }
 
+  package var isOnKafka: Bool { eventLog.engine == .kafka }
+
+  /// The engine that `event_log.engine` selects. The features leave to it all steps in which the engines differ.
+  var engine: any ReplicationEngine {
+    switch eventLog.engine {
+    case .segments: EtcdReplication(self)
+    case .kafka: KafkaReplication(self)
+    }
+  }
+
+  /// True if the node joins again by itself after a removal, which its mere absence can cause.
+  package var isReplaceable: Bool { isOnKafka && files.disks.isEmpty }
+
   /// The setting that selects the engine of the log.
   package var logSetting: String { "event_log.engine: \(isOnKafka ? "kafka" : "segments")" }
 

@@ -26,7 +26,7 @@ package struct ClusterBootstrap: Sendable {
   private let port: BootstrapPort
 
   /// Nil if the node is in a cluster already, or is not meant to be in one.
-  package init?(_ configuration: NodeConfiguration) throws {
+  init?(_ configuration: NodeConfiguration) throws {
     let settings = configuration.cluster.bootstrap
     guard let secret = settings.secret, !settings.nodes.isEmpty, !configuration.isInCluster else {
       return nil
@@ -59,7 +59,7 @@ package struct ClusterBootstrap: Sendable {
   }
 
   /// Returns true when the data directory belongs to the cluster, and false if a signal has asked the process to stop.
-  package func run(report: @escaping @Sendable (String) throws -> Void) throws -> Bool {
+  func run(report: @escaping @Sendable (String) throws -> Void) throws -> Bool {
     try Self.block { try await enter(report: report) }
   }
 

@@ -152,8 +152,7 @@ package struct ClusterFounding: Sendable {
         version: known.version + Leadership.recoveryVersions, at: address, in: current)
       try current.store(key.seed, as: .key)
       try record.store(in: current.log, files: files)
-      if try current.isOnKafka { try current.store(nil, as: .kafka) }
-
+      try current.store(nil, as: .kafka)
     }
   }
 
@@ -229,12 +228,7 @@ extension NodeConfiguration {
   /// Throws if a node could not run in a cluster with this configuration on this machine. Returns the address to listen on.
   package func checkForCluster(as node: Roster.Node, on loop: EventLoop) async throws -> IPAddress {
     try checkCombinations(inCluster: true)
-    if cluster.etcd.isSupervised && !isOnKafka {
-      do { _ = try EtcdProgram(at: cluster.etcd.program) } catch {
-        throw CommandFailure(
-          .configuration, error.description, hint: "cluster.etcd.program names the program")
-      }
-    }
+    try engine.requirePrograms()
     let address = try await cluster.listenAddress(for: node.address, on: loop)
     let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
     try await withCleanup {

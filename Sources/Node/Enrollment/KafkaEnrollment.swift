@@ -22,7 +22,14 @@ import Volumes
 ///
 /// The right to write to `varve.leader` takes the place of a join token. Only the node that begins the log creates keys. All others
 /// decrypt those in Kafka, and so need no running node.
-package struct KafkaEnrollment: Sendable {
+struct KafkaEnrollment: Sendable {
+  /// The relation of the data directory to the nodes on the Kafka cluster.
+  private enum Standing {
+    case outside, member
+    /// The node was removed, and joins again as a new one.
+    case removed
+  }
+
   /// The silence after which no other node leads, or is about to begin the log.
   private static let silence = Duration.seconds(2)
 
@@ -32,25 +39,26 @@ package struct KafkaEnrollment: Sendable {
   private let time = SystemTime()
 
   /// Nil if there is nothing to do.
-  package init?(_ configuration: NodeConfiguration) throws {
+  init?(_ configuration: NodeConfiguration) throws {
     self.configuration = configuration
     (current, unfinished) = (
       ClusterDirectory(in: configuration.dataPath), ClusterDirectory(unfinishedIn: configuration.dataPath)
     )
-    guard configuration.isOnKafka, try !current.isOnKafka || mustJoinAgain() else { return nil }
+    if try standing() == .member { return nil }
   }
 
-  private func mustJoinAgain() throws -> Bool {
-    try configuration.isReplaceable && current.isOnKafka
-      && current.leadership().roster[current.node().id] == nil
+  private func standing() throws -> Standing {
+    guard try current.isOnKafka else { return .outside }
+    guard configuration.isReplaceable else { return .member }
+    return try current.leadership().roster[current.node().id] == nil ? .removed : .member
   }
 
   /// Returns false if a signal has asked the process to stop. It blocks the main thread, as `ClusterBootstrap.run` does.
-  package func run(report: @escaping @Sendable (String) throws -> Void) throws -> Bool {
+  func run(report: @escaping @Sendable (String) throws -> Void) throws -> Bool {
     try configuration.checkForStart()
     return try ClusterBootstrap.block {
       try await DataDirectory.withLock(of: current.data) {
-        if try mustJoinAgain() {
+        if try standing() == .removed {
           let aside = try current.moveAside([
             ReadModelStorage.directoryName, current.log.name, ClusterDirectory.name,
           ])
@@ -92,7 +100,7 @@ package struct KafkaEnrollment: Sendable {
     while !ClusterBootstrap.isAskedToStop {
       let obstacle: String
       do {
-        if try current.isOnKafka { return true }
+        if try standing() != .outside { return true }
         if try await enter(kafka, on: loop) { return true }
         continue
       } catch let error as KafkaClientError where !error.isDenied {

@@ -187,7 +187,7 @@ extension NodeConfiguration {
   package var effectiveFiles: FilesConfiguration { isInCluster ? filesInCluster : files }
 
   /// False also if the file system only stores the sync server's blobs in the data directory.
-  var offersFiles: Bool { (isOnKafka ? filesInCluster : files).isEnabled }
+  var offersFiles: Bool { files.isEnabled || filesInCluster.usesOtherNodes }
 
   package var filesInCluster: FilesConfiguration {
     var files = files

@@ -17,6 +17,7 @@ package struct LogFeature: NodeFeature {
   private let reserved: ReservedNames
   private let scrub: LogScrubConfiguration
   private let cluster: ClusterDirectory?
+  private let engine: any ReplicationEngine
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = EventLog.Configuration(path: node.logDirectories.log)
@@ -26,12 +27,12 @@ package struct LogFeature: NodeFeature {
     configuration.maintenanceInterval = node.eventLog.maintenanceInterval
     configuration.openFilesMaximum = context.loops.descriptors.log
     configuration.topicDefaults = try node.defaultTopicSettings()
-    if node.isOnKafka {
-      configuration.sharedTopics = KafkaLogConfiguration.sharedTopics
-      if node.eventLog.kafka.cache > 0 { configuration.cacheBytes = node.eventLog.kafka.cache }
-    }
-    if node.isOnKafka || !node.eventLog.kafka.externalTopics.isEmpty {
-      let kafka = KafkaRecords(node.eventLog.kafka.log(logger: context.logger("log")))
+    engine = node.engine
+    engine.configure(&configuration)
+    let logger = context.logger("log")
+    configuration.remote = engine.remoteRecords(logger: logger)
+    if !node.eventLog.kafka.externalTopics.isEmpty {
+      let kafka = configuration.remote as? KafkaRecords ?? KafkaRecords(node.eventLog.kafka.log(logger: logger))
       configuration.remote = kafka
       configuration.externalTopics = kafka.externalTopics
     }
@@ -50,8 +51,7 @@ package struct LogFeature: NodeFeature {
       }
       try await scope.loops.pool.perform { try cluster.prepareLog(logger: logger) }
       configuration.isReplicated = true
-      configuration.memory = try await scope.loops.pool.perform {
-        try cluster.isOnKafka ? nil : MachineMemory.directory(for: cluster.data, logger: logger)
+      configuration.memory = try await scope.loops.pool.perform { [engine] in engine.logMemory(logger: logger)
       }
       configuration.isOnlyCopy = try await scope.loops.pool.perform { try !cluster.hasOtherCopy() }
     }

@@ -2,7 +2,6 @@ import Backup
 import CommandLine
 import DeclaredProjections
 package import Disk
-import KafkaLog
 import Lifecycle
 package import Log
 import Membership
@@ -63,7 +62,7 @@ private final class HeldLock {
 package struct LogDirectories: Sendable {
   package let log: FilePath
   package let data: FilePath?
-  fileprivate var kafka: KafkaLogConfiguration?
+  fileprivate var engine: (any ReplicationEngine)?
 
   /// The log of a node.
   package init(data: FilePath) {
@@ -111,7 +110,7 @@ package struct LogDirectories: Sendable {
     try requireLog(hint: hint)
     try requireOwnFormat()
     var directory = try LogDirectory(path: log, files: LocalFileSystem())
-    if let kafka { directory.remote = KafkaRecords(kafka.log(logger: .disabled)) }
+    directory.remote = engine?.remoteRecords(logger: .disabled)
     return directory
   }
 
@@ -170,7 +169,7 @@ package enum WritableLog {
 extension NodeConfiguration {
   package var logDirectories: LogDirectories {
     var directories = LogDirectories(data: dataPath)
-    if isOnKafka { directories.kafka = eventLog.kafka }
+    directories.engine = engine
     return directories
   }
 }

@@ -77,9 +77,7 @@ struct NodeRun {
   /// Returns false if the process was stopped while it waited for the other nodes.
   private func enterCluster(_ console: Console) throws -> Bool {
     do {
-      let report = { @Sendable (text: String) in try console.note("varve: \(TerminalText.sanitized(text))") }
-      return try KafkaEnrollment(started.value)?.run(report: report)
-        ?? ClusterBootstrap(started.value)?.run(report: report) ?? true
+      return try started.value.enroll { try console.note("varve: \(TerminalText.sanitized($0))") }
     } catch {
       throw CommandFailure(describing: error) ?? error
     }

@@ -135,8 +135,7 @@ package enum ClusterOperations {
             "\(node.name) still knows the secrets of clients; unless you wipe it, run `varve cluster replace-keys`"
           )
         }
-        if control.isOnKafka || call.node.configuration.cluster.bootstrap.secret != nil {
-          let secret = control.isOnKafka ? "its credentials for Kafka" : "cluster.bootstrap.secret"
+        if let secret = control.membership.rejoiningSecret {
           call.warn("\(node.name) can join again as a new node until you change \(secret)")
         }
         return ClusterAPI.Change()

@@ -1,5 +1,6 @@
 package import AdminGateway
 import CommandLine
+import Core
 import Disk
 import Etcd
 import FilesOnCluster
@@ -193,11 +194,9 @@ package enum ReplicationAPI {
 
 extension ClusterControl {
   fileprivate func status(of operated: OperatedNode) async throws -> ReplicationAPI.Status {
-    // `etcdFailure` tells why the members are missing.
-    let members = (try? await client?.members(serializable: true, timeout: .seconds(1))) ?? []
     let elected = try replicator.status.leadership.leader.node
     async let asked = reports()
-    let responding = await client?.responding(of: members) ?? []
+    let engine = try await membership.inspect(self)
     let (reports, status) = (await asked, try replicator.status)
     let report = reports[status.leadership.roster.name(of: elected)]
 
@@ -210,13 +209,11 @@ extension ClusterControl {
     let up = roster.nodes.filter { $0.id == own.id || status.connected.contains($0.id) }
     let damaged = reports.mapValues(\.damagedPartition).filter { !$0.value.isEmpty }
     func survivesLoss(of lost: [String]) -> Bool {
-      let votes = responding.count { !$0.isLearner && (etcd == nil || !lost.contains($0.name)) }
       guard inSync.contains(where: { lost.contains(roster.name(of: $0)) }) else { return true }
       // A node outside the set may never catch up, as when its disk is full. Once a reader has met its damage, a
       // node can neither lead nor follow the next leader.
       let rest = up.count { !lost.contains($0.name) && inSync.contains($0.id) && damaged[$0.name] == nil }
-      if isOnKafka { return rest > 0 }
-      return votes > members.count { !$0.isLearner } / 2 && rest >= roster.inSyncMinimum
+      return engine.canElect(without: lost) && rest >= membership.inSyncMinimum(of: roster)
     }
     let domains = Dictionary(grouping: report?.failureDomains ?? [:], by: \.value).mapValues { $0.map(\.key) }
     let moving = roster.nodes.first {
@@ -238,9 +235,9 @@ extension ClusterControl {
       unsettled = "\(name) cannot serve: \(outage)"
     } else if let node = slow.first {
       unsettled = "\(node.name) is much slower than the other nodes"
-    } else if isOnKafka, let failure = status.storeFailure {
+    } else if let failure = engine.kafka?.failure {
       unsettled = "the Kafka cluster is unavailable: \(failure)"
-    } else if isOnKafka || inSync.count < Leadership.inSyncMaximum,
+    } else if inSync.count < membership.inSyncMaximum,
       let node = roster.nodes.first(where: { !$0.isWitness && !inSync.contains($0.id) })
     {
       let obstacle = faults[node.name] ?? ""
@@ -251,7 +248,7 @@ extension ClusterControl {
       unsettled = "\(name) is catching up"
     } else if let name = reports.filter({ $0.value.hasOutdatedTrust(roster) }).keys.min() {
       unsettled = "etcd on \(name) does not know the present nodes yet"
-    } else if etcd != nil, responding.count(where: { !$0.isLearner }) < voters {
+    } else if engine.runsOnNodes, engine.votes() < voters {
       unsettled = "etcd lacks voters"
     } else if report?.version ?? .max > status.leadership.version {
       // A node may have joined, so that all of the above is outdated.
@@ -263,14 +260,14 @@ extension ClusterControl {
     }
     var obstacle = status.obstacle ?? "\(roster.name(of: elected)) does not lead"
     // Nobody tells a node that has been shut out.
-    if etcd != nil, status.storeFailure != nil, up.count == 1, roster.nodes.count > 1 {
+    if engine.runsOnNodes, status.storeFailure != nil, up.count == 1, roster.nodes.count > 1 {
       obstacle += "; the other nodes are unreachable, or have removed this node"
     }
     return ReplicationAPI.Status(
       name: roster.name, id: cluster.description, node: own.name, role: status.role.rawValue,
       leader: leader.map(roster.name(of:)), epoch: Int(status.leadership.epoch),
       inSync: inSync.map(roster.name(of:)),
-      inSyncMinimum: isOnKafka ? 1 : roster.inSyncMinimum,
+      inSyncMinimum: membership.inSyncMinimum(of: roster),
       nodes: roster.nodes.map { node in
         ReplicationAPI.Status.Node(
           name: node.name, address: node.address.description, witness: node.isWitness,
@@ -281,15 +278,13 @@ extension ClusterControl {
           release: reports[node.name]?.release,
           id: node.id.memberID.description)
       },
-      etcdMembers: members.sorted { $0.name < $1.name }.map {
-        ReplicationAPI.Status.Member(name: $0.name, voter: !$0.isLearner, responds: responding.contains($0))
+      etcdMembers: engine.etcdMembers.sorted { $0.name < $1.name }.map {
+        ReplicationAPI.Status.Member(name: $0.name, voter: $0.isVoter, responds: $0.responds)
       },
-      etcdFailure: isOnKafka ? nil : etcd?.failure ?? status.storeFailure,
-      kafka: isOnKafka
-        ? ReplicationAPI.Status.Kafka(
-          brokers: operated.configuration.eventLog.kafka.cluster.brokers.map(\.description),
-          failure: status.storeFailure)
-        : nil,
+      etcdFailure: engine.etcdFailure,
+      kafka: engine.kafka.map {
+        ReplicationAPI.Status.Kafka(brokers: $0.brokers.map(\.description), failure: $0.failure)
+      },
       obstacle: leader == nil ? obstacle : nil,
       unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
       survivesLossOf: leader == nil ? [] : up.map(\.name).filter { survivesLoss(of: [$0]) },
