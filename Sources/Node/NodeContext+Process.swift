@@ -32,11 +32,12 @@ extension NodeContext {
   /// - Parameters:
   ///   - services: they start in this order, after the event loops, and stop in reverse.
   ///   - acceptsClients: false if the limit of connections is of no interest.
-  package func node(
-    _ services: [any Service], stopWithin: Duration = Node.Limits().stopWithin, acceptsClients: Bool = true
-  ) throws -> Node {
+  package func serviceGroup(
+    _ services: [any Service], stopWithin: Duration = ServiceGroup.Limits().stopWithin,
+    acceptsClients: Bool = true
+  ) throws -> ServiceGroup {
     try CrashReport.install(logs: logs)
-    var limits = Node.Limits()
+    var limits = ServiceGroup.Limits()
     limits.stopWithin = stopWithin
     let eventLoops = EventLoopService(
       loops, metrics: metrics, logger: acceptsClients ? logger("node") : .disabled)
@@ -44,18 +45,19 @@ extension NodeContext {
       loops: { loops.loops + provided(EventLoop.self) }, isRestarting: { isRestarting },
       logger: logger("lifecycle"))
     let renewal: [any Service] = provided(ListenerTLS.self).isEmpty ? [] : [CertificateRenewal(context: self)]
-    let node = try Node(
+    let group = try ServiceGroup(
       services: [eventLoops] + renewal + services, logs: logs, health: health, limits: limits,
       manager: manager)
-    for step in reloadSteps { node.onReload(step.name) { _ = try await loops.pool.perform(step.run) } }
-    return node
+    for step in reloadSteps { group.onReload(step.name) { _ = try await loops.pool.perform(step.run) } }
+    return group
   }
 
-  /// Like `node(_:stopWithin:)`, for a process with the section `shutdown`.
-  package func node(_ services: [any Service], shutdown: ShutdownConfiguration) throws -> Node {
+  /// Like `serviceGroup(_:stopWithin:)`, for a process with the section `shutdown`.
+  package func serviceGroup(_ services: [any Service], shutdown: ShutdownConfiguration) throws -> ServiceGroup
+  {
     let drain: [any Service] =
       shutdown.drainDelay > .zero ? [DrainDelay(delay: shutdown.drainDelay, context: self)] : []
-    return try node(services + drain, stopWithin: shutdown.drainDelay + shutdown.deadline)
+    return try serviceGroup(services + drain, stopWithin: shutdown.drainDelay + shutdown.deadline)
   }
 
   /// True while a leader stops in order to come back as a follower.

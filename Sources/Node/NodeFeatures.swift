@@ -51,7 +51,7 @@ extension Features {
   /// The configuration of the node; nil in a process with settings of its own, such as a volume server.
   package var configuration: NodeConfiguration? { source as? NodeConfiguration }
 
-  /// Creates those features of a list that the node's role and configuration turn on. They start with `context.node(services)`.
+  /// Creates those features of a list that the node's role and configuration turn on. They start with `context.serviceGroup(services)`.
   package convenience init(_ list: [any NodeFeature.Type], of configuration: NodeConfiguration) throws {
     try configuration.checkForStart()
     try RestoreTarget.requireFinished(configuration.dataPath)

@@ -36,7 +36,7 @@ package final class Features: Sendable {
     entries.withLock { $0 = services }
   }
 
-  /// The features as the services of `NodeContext.node`.
+  /// The features as the services of `NodeContext.serviceGroup`.
   package var services: [any Service] { entries.withLock { $0 } }
 
   /// Returns the running value of a feature. Throws if the feature is off, or if the node has not started it
@@ -119,7 +119,7 @@ package final class Features: Sendable {
     let deadline = context.time.monotonic.advanced(by: Self.commandStopTimeout)
     while let service = entries.withLock({ $0.popLast() }) { await service.stop(deadline: deadline) }
     await context.loops.shutdown()
-    _ = context.logs.close(within: Node.Limits().flushWithin)
+    _ = context.logs.close(within: ServiceGroup.Limits().flushWithin)
     try unlock?()
   }
 }

@@ -43,7 +43,7 @@ package struct MountNode: Sendable {
 
   /// Runs until SIGTERM, or until the directory is unmounted, and exits the process.
   package func run() throws -> Never {
-    try features.context.node(features.services, acceptsClients: false).runAndExit()
+    try features.context.serviceGroup(features.services, acceptsClients: false).runAndExit()
   }
 }
 

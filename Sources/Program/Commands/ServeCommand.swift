@@ -64,14 +64,14 @@ struct NodeRun {
         "version": .string(VarveVersion.withProfile), "data": .string(data.path.string),
         "loops": .int(features.context.loops.loops.count),
       ])
-    let node = try features.context.node(features.services, shutdown: configuration.shutdown)
-    if !isQuiet { printBannerWhenReady(console, node, features, data: data.path, isNew: data.isNew) }
+    let group = try features.context.serviceGroup(features.services, shutdown: configuration.shutdown)
+    if !isQuiet { printBannerWhenReady(console, group, features, data: data.path, isNew: data.isNew) }
     // `run` blocks the main thread, which receives the signals.
-    let end = try node.run()
+    let end = try group.run()
     // A node that restarts stays named in the lock file, so that commands wait for the node.
     if end == .stopped { features.context.provided(ProcessRestart.self).first?.finishTransfer() }
     try data.release()
-    node.exit(with: end)
+    group.exit(with: end)
   }
 
   /// Returns false if the process was stopped while it waited for the other nodes.
@@ -84,9 +84,9 @@ struct NodeRun {
   }
 
   private func printBannerWhenReady(
-    _ console: Console, _ node: Node, _ features: Features, data: FilePath, isNew: Bool
+    _ console: Console, _ group: ServiceGroup, _ features: Features, data: FilePath, isNew: Bool
   ) {
-    node.onReady { [notice] in
+    group.onReady { [notice] in
       let listeners = features.listeners
       let gate = features.context.provided(ConsoleGate.self).first
       // Output that goes to a file or to a collector of logs has other readers than the owner.

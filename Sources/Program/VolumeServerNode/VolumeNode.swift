@@ -90,11 +90,11 @@ package struct VolumeNode: Sendable {
   /// Runs the server and exits the process.
   package func run() async throws -> Never {
     let context = features.context
-    let node = try context.node(features.services, stopWithin: options.stopDelay + Self.drainTimeout)
-    node.onReload("certificates") {
+    let group = try context.serviceGroup(features.services, stopWithin: options.stopDelay + Self.drainTimeout)
+    group.onReload("certificates") {
       for tls in certificates { try await context.loops.pool.perform { try tls.reload() } }
     }
-    node.onReload("access") {
+    group.onReload("access") {
       let security = try Self.security(options, environment, files)
       let server = try await features.running(VolumesFeature.self)
       let (old, new) = (server.access, try Self.access(options, security, context.logger("volume")))
@@ -106,17 +106,17 @@ package struct VolumeNode: Sendable {
       server.access = new
     }
     if let api {
-      node.onReload("admin-token") { try await context.loops.pool.perform { try api.loadToken() } }
+      group.onReload("admin-token") { try await context.loops.pool.perform { try api.loadToken() } }
     }
-    node.onReload("volumes") { try await features.running(VolumesFeature.self).discoverVolumes() }
+    group.onReload("volumes") { try await features.running(VolumesFeature.self).discoverVolumes() }
     // `run` blocks the main thread, which receives the signals.
-    let end = try node.run()
+    let end = try group.run()
     if heartbeat.hasDuplicateDirectories.withLock({ $0 }) {
       // SeaweedFS's exit code for this error, which tells supervisors that a restart does not help.
-      _ = context.logs.flush(within: Node.Limits().flushWithin)
+      _ = context.logs.flush(within: ServiceGroup.Limits().flushWithin)
       _exit(1)
     }
-    node.exit(with: end)
+    group.exit(with: end)
   }
 
   // MARK: Settings

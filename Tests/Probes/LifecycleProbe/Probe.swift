@@ -71,19 +71,19 @@ struct Probe {
     let logs = try LoggingPipeline(sink: sink, levels: LogLevels(.debug))
     try CrashReport.install(logs: logs)
     let log = logs.logger("probe")
-    var limits = Node.Limits()
+    var limits = ServiceGroup.Limits()
     // The services that do stop must have time for it on a busy machine.
     if options.contains("--short-deadline") { limits.stopWithin = .seconds(5) }
-    let node = try Node(
+    let group = try ServiceGroup(
       services: arguments.filter { !$0.hasPrefix("--") }.map { ProbeService(name: $0, log: log) },
       logs: logs, limits: limits)
-    node.onReload("fails") { throw Broken(description: "no such file") }
-    node.onReload("works") { log.info("read again") }
+    group.onReload("fails") { throw Broken(description: "no such file") }
+    group.onReload("works") { log.info("read again") }
     // Printed to standard error, wherever the log goes.
-    node.onReload("echo") {
+    group.onReload("echo") {
       let line: StaticString = "reloaded\n"
       _ = write(STDERR_FILENO, line.utf8Start, line.utf8CodeUnitCount)
     }
-    try node.runAndExit()
+    try group.runAndExit()
   }
 }

@@ -58,6 +58,6 @@ struct Probe {
     let logs = try LoggingPipeline(sink: DescriptorSink.standardError(), levels: LogLevels(.info))
     let service = try MountService(
       arguments[1], options, loops: arguments.count > 3 ? Int(arguments[3]) : nil, logs.logger("mount"))
-    try Node(services: [service], logs: logs).runAndExit()
+    try ServiceGroup(services: [service], logs: logs).runAndExit()
   }
 }

@@ -1,13 +1,13 @@
-/// The state machine of a node, without threads, clocks or signals: `handle` maps events to actions, which
-/// `NodeLoop` executes.
+/// The state machine of a group, without threads, clocks or signals: `handle` maps events to actions, which
+/// `ServiceGroupLoop` executes.
 ///
 /// `idle → starting → running → stopping → finished`
 ///
-/// Services are numbered in the order in which they start. A failed service stops the node at any time; the
+/// Services are numbered in the order in which they start. A failed service stops the group at any time; the
 /// first failure determines the exit.
 struct LifecycleStateMachine {
   enum Event: Equatable {
-    /// `Node.run` was called.
+    /// `ServiceGroup.run` was called.
     case begun
     /// A service's `start` returned.
     case started(Int)
@@ -17,7 +17,7 @@ struct LifecycleStateMachine {
     case ended(Int, cause: String?)
     /// A service's `stop` returned.
     case stopReturned(Int)
-    /// SIGINT or SIGTERM; nil for `Node.stop`.
+    /// SIGINT or SIGTERM; nil for `ServiceGroup.stop`.
     case stopRequested(signal: Int32?)
     /// SIGHUP.
     case reloadRequested
@@ -27,13 +27,13 @@ struct LifecycleStateMachine {
     case deadlinePassed
   }
 
-  /// An action for `NodeLoop`, to be executed in order.
+  /// An action for `ServiceGroupLoop`, to be executed in order.
   enum Action: Equatable {
     case start(Int)
     case run(Int)
     /// All services are ready.
     case announceReady
-    /// The node is not ready any more and its deadline for stopping starts. The signal is the cause, if any.
+    /// The group is not ready any more and its deadline for stopping starts. The signal is the cause, if any.
     case beginStopping(signal: Int32?)
     /// Cancel the task that runs the service's `start`.
     case cancelStart(Int)
@@ -46,7 +46,7 @@ struct LifecycleStateMachine {
     /// The service failed while starting, running or stopping.
     case announceFailure(Int, cause: String)
     case reload
-    /// The node has ended. `unstopped` lists the services that have not stopped, first the one that the node
+    /// The group has ended. `unstopped` lists the services that have not stopped, first the one that the group
     /// waited for.
     case finish(Ending, unstopped: [Int])
   }
@@ -174,7 +174,7 @@ struct LifecycleStateMachine {
     return beginStopping(.asked(signal: signal))
   }
 
-  /// Handles a failed service: stops the node, or records the failure as the reason for the current stop.
+  /// Handles a failed service: stops the group, or records the failure as the reason for the current stop.
   private mutating func crash(_ index: Int, _ cause: String) -> [Action] {
     let announcement = Action.announceFailure(index, cause: cause)
     guard case .stopping(let current) = phase else {
@@ -197,7 +197,7 @@ struct LifecycleStateMachine {
     return actions + stopNext()
   }
 
-  /// Stops the last running service; ends the node when none is left.
+  /// Stops the last running service; ends the group when none is left.
   private mutating func stopNext() -> [Action] {
     if services.indices.contains(where: { services[$0] == .starting || isStopping($0) }) { return [] }
     if let last = services.lastIndex(of: .running) {
@@ -234,7 +234,7 @@ struct LifecycleStateMachine {
 
   private mutating func finish(_ ending: Ending) -> [Action] {
     phase = .finished
-    // The node waits for at most one service at a time; the others are still running.
+    // The group waits for at most one service at a time; the others are still running.
     let waitedFor = services.indices.filter { services[$0] == .starting || isStopping($0) }
     let running = services.indices.reversed().filter { services[$0] == .running }
     return [.finish(ending, unstopped: waitedFor + running)]

@@ -63,7 +63,7 @@ package enum BangumiProgram: Sendable {
       // It opens first and closes last, so that probes get a response during a slow start or stop.
       features.insert(AdminFeature(try context.server(of: .admin, in: configuration)), at: 0)
     }
-    try context.node(Features(features, in: context).services, shutdown: configuration.shutdown)
+    try context.serviceGroup(Features(features, in: context).services, shutdown: configuration.shutdown)
       .runAndExit()
   }
 }

@@ -2,17 +2,17 @@ import CLinux
 import Glibc
 import Runtime
 
-/// The main loop of a node: polls for signals and events, passes them to the state machine and executes its
+/// The main loop of a group: polls for signals and events, passes them to the state machine and executes its
 /// actions. Confined to the thread that calls `run`.
 ///
 /// Services run in tasks of the global executor and only post events, so a service that blocks its thread
 /// cannot delay a second signal or the deadline.
-final class NodeLoop {
-  private let node: Node
+final class ServiceGroupLoop {
+  private let group: ServiceGroup
   private let log: Logger
   private let time = SystemTime()
   private let signals: Int32?
-  private let nodeHealth: HealthComponent
+  private let groupHealth: HealthComponent
   private let serviceHealth: [HealthComponent]
   /// The services that have thrown a `Misconfiguration`.
   private let misconfigured = LockedValue<Set<Int>>([])
@@ -20,22 +20,22 @@ final class NodeLoop {
   private var startTasks: [Int: Task<Void, Never>] = [:]
   private var runTasks: [Int: Task<Void, Never>] = [:]
   private var serviceSince: [MonotonicInstant]
-  private var nodeSince: MonotonicInstant
+  private var groupSince: MonotonicInstant
   private var deadline: MonotonicInstant?
-  private var status: NodeExit?
+  private var status: ServiceGroupExit?
   private var reaper = OrphanReaper()
   /// Nil if there is no periodic work.
   private var nextTick: MonotonicInstant?
 
-  init(node: Node) throws(LifecycleError) {
-    self.node = node
-    log = node.logs.logger("lifecycle")
-    machine = LifecycleStateMachine(serviceCount: node.services.count)
-    nodeHealth = node.health.component("node")
-    serviceHealth = node.services.map { node.health.component($0.name) }
-    nodeSince = time.monotonic
-    serviceSince = Array(repeating: nodeSince, count: node.services.count)
-    guard node.handlesSignals else {
+  init(group: ServiceGroup) throws(LifecycleError) {
+    self.group = group
+    log = group.logs.logger("lifecycle")
+    machine = LifecycleStateMachine(serviceCount: group.services.count)
+    groupHealth = group.health.component("node")
+    serviceHealth = group.services.map { group.health.component($0.name) }
+    groupSince = time.monotonic
+    serviceSince = Array(repeating: groupSince, count: group.services.count)
+    guard group.handlesSignals else {
       signals = nil
       return
     }
@@ -48,7 +48,7 @@ final class NodeLoop {
 
   deinit { if let signals { close(signals) } }
 
-  func run() -> NodeExit {
+  func run() -> ServiceGroupExit {
     handle(.begun)
     tick()
     while true {
@@ -58,23 +58,23 @@ final class NodeLoop {
         log.info("signal", ["signal": .string(ProcessSignals.name(signal))])
         handle(signal == SIGHUP ? .reloadRequested : .stopRequested(signal: signal))
       }
-      for event in node.eventQueue.take() { handle(event) }
+      for event in group.eventQueue.take() { handle(event) }
       if let deadline, time.monotonic >= deadline { handle(.deadlinePassed) }
       if let nextTick, time.monotonic >= nextTick { tick() }
     }
   }
 
   private func tick() {
-    guard node.manager != nil || reaper != nil else { return }
-    node.manager?.tick(node.health.report)
+    guard group.manager != nil || reaper != nil else { return }
+    group.manager?.tick(group.health.report)
     reaper?.reap()
-    nextTick = time.monotonic.advanced(by: node.manager?.interval ?? .seconds(1))
+    nextTick = time.monotonic.advanced(by: group.manager?.interval ?? .seconds(1))
   }
 
   // MARK: Waiting
 
   private func waitForEvents() {
-    var entries = [pollfd(fd: node.eventQueue.descriptor, events: Int16(POLLIN), revents: 0)]
+    var entries = [pollfd(fd: group.eventQueue.descriptor, events: Int16(POLLIN), revents: 0)]
     if let signals { entries.append(pollfd(fd: signals, events: Int16(POLLIN), revents: 0)) }
     var timeout: Int32 = -1
     if let deadline = [deadline, nextTick].compactMap(\.self).min() {
@@ -100,7 +100,7 @@ final class NodeLoop {
   // MARK: Actions
 
   private func handle(_ event: LifecycleStateMachine.Event) {
-    if event == .reloaded { node.manager?.announceReady() }
+    if event == .reloaded { group.manager?.announceReady() }
     for action in machine.handle(event) { perform(action) }
   }
 
@@ -109,10 +109,10 @@ final class NodeLoop {
     case .start(let index): start(index)
     case .run(let index): run(index)
     case .announceReady:
-      nodeHealth.state = .ready
-      log.info("node ready", ["services": .int(node.services.count), "took": took(since: nodeSince)])
-      node.manager?.announceReady()
-      node.callReadyHandlers()
+      groupHealth.state = .ready
+      log.info("node ready", ["services": .int(group.services.count), "took": took(since: groupSince)])
+      group.manager?.announceReady()
+      group.callReadyHandlers()
     case .beginStopping(let signal): beginStopping(signal)
     case .cancelStart(let index): startTasks[index]?.cancel()
     case .cancelRun(let index): runTasks[index]?.cancel()
@@ -137,8 +137,8 @@ final class NodeLoop {
   private func start(_ index: Int) {
     log.debug("starting service", ["service": name(index)])
     serviceSince[index] = time.monotonic
-    let service = node.services[index]
-    let eventQueue = node.eventQueue
+    let service = group.services[index]
+    let eventQueue = group.eventQueue
     startTasks[index] = Task.detached { [misconfigured] in
       do {
         try await service.start()
@@ -155,15 +155,15 @@ final class NodeLoop {
     log.info(
       serviceHealth[index].state.isReady ? "service ready" : "service not ready yet",
       ["service": name(index), "took": took(since: serviceSince[index])])
-    let service = node.services[index]
-    let eventQueue = node.eventQueue
+    let service = group.services[index]
+    let eventQueue = group.eventQueue
     let log = log
     runTasks[index] = Task.detached { [misconfigured] in
       do {
         try await service.run()
         eventQueue.post(.ended(index, cause: nil))
       } catch {
-        // The node cancels this task only after `stop` has returned: then an error is a normal end.
+        // The group cancels this task only after `stop` has returned: then an error is a normal end.
         if Task.isCancelled {
           log.debug("service ended", ["service": .string(service.name), "cause": .error(error)])
         }
@@ -178,8 +178,8 @@ final class NodeLoop {
     serviceHealth[index].state = .notReady(reason: "stopping")
     log.debug("stopping service", ["service": name(index)])
     serviceSince[index] = time.monotonic
-    let service = node.services[index]
-    let eventQueue = node.eventQueue
+    let service = group.services[index]
+    let eventQueue = group.eventQueue
     Task.detached {
       await service.stop(deadline: deadline)
       eventQueue.post(.stopReturned(index))
@@ -187,9 +187,9 @@ final class NodeLoop {
   }
 
   private func reload() {
-    node.manager?.announceReload(at: time.monotonic)
-    let handlers = node.currentReloadHandlers
-    let eventQueue = node.eventQueue
+    group.manager?.announceReload(at: time.monotonic)
+    let handlers = group.currentReloadHandlers
+    let eventQueue = group.eventQueue
     let log = log
     Task.detached {
       for handler in handlers {
@@ -206,24 +206,24 @@ final class NodeLoop {
 
   private func beginStopping(_ signal: Int32?) {
     // Report not ready first, so that load balancers stop sending requests before the services stop.
-    nodeHealth.state = .notReady(reason: "stopping")
-    nodeSince = time.monotonic
-    deadline = nodeSince.advanced(by: node.limits.stopWithin)
-    var fields: LoggingFields = ["within": .duration(node.limits.stopWithin)]
+    groupHealth.state = .notReady(reason: "stopping")
+    groupSince = time.monotonic
+    deadline = groupSince.advanced(by: group.limits.stopWithin)
+    var fields: LoggingFields = ["within": .duration(group.limits.stopWithin)]
     if let signal { fields.append("signal", .string(ProcessSignals.name(signal))) }
     log.info("stopping", fields)
-    node.manager?.announceStop(within: node.limits.stopWithin + node.limits.flushWithin)
+    group.manager?.announceStop(within: group.limits.stopWithin + group.limits.flushWithin)
   }
 
   // MARK: Exit
 
-  /// Logs the node's end and sets the status.
+  /// Logs the group's end and sets the status.
   private func finish(_ ending: LifecycleStateMachine.Ending, _ unstopped: [Int]) {
-    let names = unstopped.map { node.services[$0].name }
+    let names = unstopped.map { group.services[$0].name }
     if !names.isEmpty {
       log.error("services not stopped", ["services": .string(names.joined(separator: ","))])
     }
-    let took = took(since: nodeSince)
+    let took = took(since: groupSince)
     let misconfigured = misconfigured.withLock { $0 }
     switch ending {
     case .stopped:
@@ -231,25 +231,25 @@ final class NodeLoop {
       log.info("node stopped", ["took": took])
     case .startFailed(let index, let cause) where misconfigured.contains(index),
       .crashed(let index, let cause) where misconfigured.contains(index):
-      let status = NodeExit.misconfigured(service: node.services[index].name, cause: cause)
+      let status = ServiceGroupExit.misconfigured(service: group.services[index].name, cause: cause)
       self.status = status
       log.critical(
         "node failed: a service is misconfigured",
         ["service": name(index), "cause": .string(cause), "exit_code": .int(status.code)])
     case .startFailed(let index, let cause):
-      let status = NodeExit.startFailed(service: node.services[index].name, cause: cause)
+      let status = ServiceGroupExit.startFailed(service: group.services[index].name, cause: cause)
       self.status = status
       log.critical(
         "node failed: a service did not start",
         ["service": name(index), "cause": .string(cause), "exit_code": .int(status.code)])
     case .crashed(let index, let cause):
-      let status = NodeExit.crashed(service: node.services[index].name, cause: cause)
+      let status = ServiceGroupExit.crashed(service: group.services[index].name, cause: cause)
       self.status = status
       log.critical(
         "node failed: a service crashed",
         ["service": name(index), "cause": .string(cause), "exit_code": .int(status.code)])
     case .overdue:
-      let status = NodeExit.overdue(services: names)
+      let status = ServiceGroupExit.overdue(services: names)
       self.status = status
       log.critical(
         "node failed: a service did not stop in time",
@@ -258,7 +258,7 @@ final class NodeLoop {
           "exit_code": .int(status.code),
         ])
     case .forced(let signal):
-      let status = NodeExit.forced(signal: signal)
+      let status = ServiceGroupExit.forced(signal: signal)
       self.status = status
       log.critical(
         "node stopped forcibly",
@@ -269,12 +269,12 @@ final class NodeLoop {
     }
   }
 
-  private func name(_ index: Int) -> LoggingValue { .string(node.services[index].name) }
+  private func name(_ index: Int) -> LoggingValue { .string(group.services[index].name) }
 
   private func took(since: MonotonicInstant) -> LoggingValue { .duration(time.monotonic.since(since)) }
 }
 
-/// Events from service tasks and other threads for the node's thread, with an eventfd that wakes its poll.
+/// Events from service tasks and other threads for the group's thread, with an eventfd that wakes its poll.
 /// The length is bounded by a few events per service.
 final class LifecycleEventQueue: Sendable {
   let descriptor: Int32
@@ -287,7 +287,7 @@ final class LifecycleEventQueue: Sendable {
 
   deinit { close(descriptor) }
 
-  /// Adds an event and wakes the node, from any thread.
+  /// Adds an event and wakes the group, from any thread.
   func post(_ event: LifecycleStateMachine.Event) {
     events.withLock { events in
       // Drop repeated requests: only these could accumulate.
@@ -299,7 +299,7 @@ final class LifecycleEventQueue: Sendable {
     _ = write(descriptor, &one, MemoryLayout.size(ofValue: one))
   }
 
-  /// Removes and returns all events. On the node's thread.
+  /// Removes and returns all events. On the group's thread.
   func take() -> [LifecycleStateMachine.Event] {
     var count: UInt64 = 0
     // It fails when there was no wakeup; the queue is read all the same.

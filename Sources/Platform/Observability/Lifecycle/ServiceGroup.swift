@@ -2,13 +2,14 @@ import CLinux
 import Glibc
 public import Runtime
 
-/// Runs the services of a process until a signal, a failure or `stop` ends it.
-public final class Node: Sendable {
-  /// Timeouts of a node.
+/// The services of a process. The group starts them in order, handles signals, and stops them in reverse when a signal,
+/// a failure or `stop` ends it.
+public final class ServiceGroup: Sendable {
+  /// Timeouts of a group.
   public struct Limits: Sendable {
     /// For stopping all services; then the process ends with the others unstopped.
     public var stopWithin: Duration = .seconds(30)
-    /// For flushing the log after the node has ended.
+    /// For flushing the log after the group has ended.
     public var flushWithin: Duration = .seconds(2)
     /// For flushing the log after a second signal.
     public var forcedFlushWithin: Duration = .milliseconds(100)
@@ -26,11 +27,11 @@ public final class Node: Sendable {
   private let reloadHandlers = LockedValue<[ReloadHandler]>([])
   private let readyHandlers = LockedValue<[@Sendable () -> Void]>([])
 
-  /// Creates a node that starts `services` in order and stops them in reverse.
+  /// Creates a group that starts `services` in order and stops them in reverse.
   ///
   /// - Parameters:
   ///   - services: each must be ready before the next is started; their names must be unique.
-  ///   - logs: the pipeline for the node's messages; SIGHUP reopens its sink before other reload handlers
+  ///   - logs: the pipeline for the group's messages; SIGHUP reopens its sink before other reload handlers
   ///     run.
   ///   - health: gets a component `node` and one for each service.
   ///   - handlesSignals: false in tests, which call `stop()`.
@@ -62,22 +63,22 @@ public final class Node: Sendable {
     readyHandlers.withLock { $0.append(handler) }
   }
 
-  /// Stops the node like SIGTERM. Repeated calls do not force it, unlike signals.
+  /// Stops the group like SIGTERM. Repeated calls do not force it, unlike signals.
   public func stop() { eventQueue.post(.stopRequested(signal: nil)) }
 
   /// Runs the reload handlers like SIGHUP.
   public func reload() { eventQueue.post(.reloadRequested) }
 
-  /// Runs the node on the calling thread, which also handles signals: use the main thread, and call
+  /// Runs the group on the calling thread, which also handles signals: use the main thread, and call
   /// `ProcessSignals.block()` before any other thread starts.
   ///
   /// - Returns: the reason for the end. Tasks of unstopped services may still run, so end the process.
-  public func run() throws(LifecycleError) -> NodeExit {
-    let loop = try NodeLoop(node: self)
+  public func run() throws(LifecycleError) -> ServiceGroupExit {
+    let loop = try ServiceGroupLoop(group: self)
     return loop.run()
   }
 
-  /// Runs the node, flushes the log and ends the process with the exit code.
+  /// Runs the group, flushes the log and ends the process with the exit code.
   public func runAndExit() throws(LifecycleError) -> Never {
     exit(with: try run())
   }
@@ -94,8 +95,8 @@ struct ReloadHandler: Sendable {
   let body: @Sendable () async throws -> Void
 }
 
-/// The reason for a node's end.
-public enum NodeExit: Equatable, Sendable {
+/// The reason for a group's end.
+public enum ServiceGroupExit: Equatable, Sendable {
   /// All services stopped after a request.
   case stopped
   /// A service failed to start.
@@ -104,7 +105,7 @@ public enum NodeExit: Equatable, Sendable {
   case misconfigured(service: String, cause: String)
   /// A service failed while it ran, or returned unexpectedly.
   case crashed(service: String, cause: String)
-  /// These services had not stopped at the deadline, first the one that the node waited for.
+  /// These services had not stopped at the deadline, first the one that the group waited for.
   case overdue(services: [String])
   /// A second signal arrived before the services had stopped.
   case forced(signal: Int32)
@@ -122,9 +123,9 @@ public enum NodeExit: Equatable, Sendable {
   }
 }
 
-extension Node {
+extension ServiceGroup {
   /// Flushes the log within the limits and ends the process.
-  public func exit(with status: NodeExit) -> Never {
+  public func exit(with status: ServiceGroupExit) -> Never {
     var limit = limits.flushWithin
     if case .forced = status { limit = limits.forcedFlushWithin }
     if !logs.flush(within: limit) {
@@ -136,7 +137,7 @@ extension Node {
   }
 }
 
-/// An error of setting up a node's signal handling.
+/// An error of setting up a group's signal handling.
 public enum LifecycleError: Error, Equatable, Sendable {
   /// Creating a signalfd or eventfd failed.
   case cannotWaitForSignals(errno: Int32)
@@ -156,7 +157,7 @@ extension LifecycleError: CustomStringConvertible {
 
 /// A component of the process with a life cycle.
 ///
-/// The node calls `start` once; when it returns, the service is ready and the next one starts. Then the node
+/// The group calls `start` once; when it returns, the service is ready and the next one starts. Then the group
 /// calls `run` once, and `stop` at most once from another task. All three run on the global executor: a
 /// service with event loops of its own submits its work to them.
 public protocol Service: Sendable {
@@ -164,7 +165,7 @@ public protocol Service: Sendable {
   var name: String { get }
 
   /// Starts the service and returns when it is ready. It should throw early when its task is cancelled, which
-  /// happens when the node is stopped meanwhile.
+  /// happens when the group is stopped meanwhile.
   func start() async throws
 
   /// Runs until the service is stopped. Returning before `stop` was called counts as a failure, as does
@@ -192,7 +193,7 @@ extension Service {
   public func stop(deadline: MonotonicInstant) async {}
 }
 
-/// An error of a service that only another configuration can end, so that a supervisor need not restart the node.
+/// An error of a service that only another configuration can end, so that a supervisor need not restart the group.
 public struct Misconfiguration: Error, CustomStringConvertible {
   public let description: String
 

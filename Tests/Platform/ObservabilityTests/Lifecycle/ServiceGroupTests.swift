@@ -31,14 +31,14 @@ private struct Idle: Service {
   let name: String
 }
 
-@Suite struct NodeTests {
-  /// Runs the node on a new thread.
-  private func run(_ node: Node) async throws -> NodeExit {
-    let status = LockedValue<NodeExit?>(nil)
+@Suite struct ServiceGroupTests {
+  /// Runs the group on a new thread.
+  private func run(_ group: ServiceGroup) async throws -> ServiceGroupExit {
+    let status = LockedValue<ServiceGroupExit?>(nil)
     let (ended, end) = AsyncStream.makeStream(of: Never.self)
     let thread = try SystemThread.start(name: "node") {
       do {
-        let result = try node.run()
+        let result = try group.run()
         status.withLock { $0 = result }
       } catch {
         Issue.record("\(error)")
@@ -50,13 +50,13 @@ private struct Idle: Service {
     return try #require(status.withLock { $0 })
   }
 
-  private func node(
+  private func group(
     _ services: [any Service], health: Health = Health(), sink: MemorySink = MemorySink()
-  ) throws -> Node {
+  ) throws -> ServiceGroup {
     // Long enough not to be reached.
-    var limits = Node.Limits()
+    var limits = ServiceGroup.Limits()
     limits.stopWithin = .seconds(3600)
-    return try Node(
+    return try ServiceGroup(
       services: services, logs: try LoggingPipeline(sink: sink), health: health, limits: limits,
       handlesSignals: false)
   }
@@ -64,7 +64,7 @@ private struct Idle: Service {
   @Test func servicesStartInSequence() async throws {
     let calls = LockedValue<[String]>([])
     let health = Health()
-    let stopper = LockedValue<Node?>(nil)
+    let stopper = LockedValue<ServiceGroup?>(nil)
     let second = Recorder(
       name: "second", calls: calls,
       onStart: {
@@ -77,9 +77,9 @@ private struct Idle: Service {
         stopper.withLock { $0 }?.stop()
         try await Task.sleep(for: .seconds(3600))
       })
-    let node = try node([Recorder(name: "first", calls: calls), second], health: health)
-    stopper.withLock { $0 = node }
-    #expect(try await run(node) == .stopped)
+    let group = try group([Recorder(name: "first", calls: calls), second], health: health)
+    stopper.withLock { $0 = group }
+    #expect(try await run(group) == .stopped)
     stopper.withLock { $0 = nil }
     let entries = calls.withLock { $0 }
     #expect(
@@ -91,20 +91,20 @@ private struct Idle: Service {
   }
 
   @Test func defaultServiceRunsUntilStopped() async throws {
-    let node = try node([Idle(name: "idle")])
-    node.stop()
-    #expect(try await run(node) == .stopped)
+    let group = try group([Idle(name: "idle")])
+    group.stop()
+    #expect(try await run(group) == .stopped)
   }
 
   @Test func readyHandlersAreCalledOnceEveryServiceIsReady() async throws {
     let calls = LockedValue<[String]>([])
-    let node = try node([Recorder(name: "first", calls: calls), Recorder(name: "second", calls: calls)])
-    let stopper = LockedValue<Node?>(node)
-    node.onReady {
+    let group = try group([Recorder(name: "first", calls: calls), Recorder(name: "second", calls: calls)])
+    let stopper = LockedValue<ServiceGroup?>(group)
+    group.onReady {
       calls.withLock { $0.append("ready") }
       stopper.withLock { $0 }?.stop()
     }
-    #expect(try await run(node) == .stopped)
+    #expect(try await run(group) == .stopped)
     stopper.withLock { $0 = nil }
     #expect(
       calls.withLock { $0 }.filter { !$0.hasPrefix("run") } == [
@@ -116,13 +116,13 @@ private struct Idle: Service {
     let sink = MemorySink()
     let health = Health()
     let calls = LockedValue<[String]>([])
-    let node = try node(
+    let group = try group(
       [
         Recorder(name: "first", calls: calls),
         Recorder(name: "second", calls: calls, onRun: { throw Refused() }),
       ], health: health, sink: sink)
-    #expect(try await run(node) == .crashed(service: "second", cause: "Refused()"))
-    #expect(node.logs.flush(within: .seconds(60)))
+    #expect(try await run(group) == .crashed(service: "second", cause: "Refused()"))
+    #expect(group.logs.flush(within: .seconds(60)))
     #expect(sink.lines.last?.contains("level=critical") == true)
     #expect(health.component("second").state == .failed(reason: "Refused()"))
     #expect(!health.report.isLive)
@@ -130,33 +130,33 @@ private struct Idle: Service {
 
   @Test func failedStartIsReported() async throws {
     let calls = LockedValue<[String]>([])
-    let node = try node([Recorder(name: "only", calls: calls, onStart: { throw Refused() })])
-    #expect(try await run(node) == .startFailed(service: "only", cause: "Refused()"))
+    let group = try group([Recorder(name: "only", calls: calls, onStart: { throw Refused() })])
+    #expect(try await run(group) == .startFailed(service: "only", cause: "Refused()"))
     #expect(calls.withLock { $0 } == ["start only"])
   }
 
   @Test func errorAfterCancellationIsIgnored() async throws {
     let calls = LockedValue<[String]>([])
-    let node = try node([
+    let group = try group([
       Recorder(
         name: "only", calls: calls,
         onRun: { do { try await Task.sleep(for: .seconds(3600)) } catch { throw Refused() } })
     ])
-    node.stop()
-    #expect(try await run(node) == .stopped)
+    group.stop()
+    #expect(try await run(group) == .stopped)
   }
 
   @Test func reloadHandlersRunInOrder() async throws {
     let calls = LockedValue<[String]>([])
-    let node = try node([Idle(name: "idle")])
-    node.onReload("first") { calls.withLock { $0.append("first") } }
-    node.onReload("failing") { throw Refused() }
-    node.onReload("last") { [weak node] in
+    let group = try group([Idle(name: "idle")])
+    group.onReload("first") { calls.withLock { $0.append("first") } }
+    group.onReload("failing") { throw Refused() }
+    group.onReload("last") { [weak group] in
       calls.withLock { $0.append("last") }
-      node?.stop()
+      group?.stop()
     }
-    node.reload()
-    #expect(try await run(node) == .stopped)
+    group.reload()
+    #expect(try await run(group) == .stopped)
     #expect(calls.withLock { $0 } == ["first", "last"])
   }
 
@@ -164,15 +164,16 @@ private struct Idle: Service {
     arguments: [
       (.stopped, 0), (.startFailed(service: "a", cause: "b"), 69), (.crashed(service: "a", cause: "b"), 70),
       (.overdue(services: ["a"]), 75), (.forced(signal: 2), 130), (.forced(signal: 15), 143),
-    ] as [(NodeExit, Int32)])
-  func exitCodes(status: NodeExit, code: Int32) {
+    ] as [(ServiceGroupExit, Int32)])
+  func exitCodes(status: ServiceGroupExit, code: Int32) {
     #expect(status.code == code)
   }
 
   @Test("Refuses duplicate and reserved service names", arguments: [["a", "a"], ["node"]])
   func names(names: [String]) async {
     await #expect(processExitsWith: .failure) { [names] in
-      _ = try Node(services: names.map { Idle(name: $0) }, logs: try LoggingPipeline(sink: MemorySink()))
+      _ = try ServiceGroup(
+        services: names.map { Idle(name: $0) }, logs: try LoggingPipeline(sink: MemorySink()))
     }
   }
 }
