@@ -36,6 +36,17 @@ import Testing
     }
   }
 
+  @Test func aLoopIsIdleWhileItUsesLittleCPUTime() {
+    var detector = LoopHoldDetector(limit: .milliseconds(200))
+    let rows: [(cpu: Int?, isIdle: Bool)] = [
+      (900, false), (919, true), (939, false), (nil, false), (940, true),
+    ]
+    for row in rows {
+      _ = detector.observe(row.cpu.map { .init(step: 1, cpuTime: .milliseconds($0)) })
+      #expect(detector.isIdle == row.isIdle, "\(row)")
+    }
+  }
+
   @Test func aJobThatHoldsItsLoopIsFoundWhileItRuns() async throws {
     try await withLoops { group in
       let (loop, isFound) = (group.next(), LockedValue(false))

@@ -9,6 +9,13 @@ public final class PeriodicJob: Sendable {
   private let time: any TimeSource
   private let loop: EventLoop?
   private let registry: PeriodicJobRegistry
+  private let rest = LockedValue(Rest())
+
+  private struct Rest {
+    /// True if `wake` was called since the last run began.
+    var isWoken = false
+    var sleeper: (loop: EventLoop, condition: AsyncCondition)?
+  }
 
   /// - Parameters:
   ///   - name: words joined by dashes. Jobs of the same name, such as one on each event loop, are listed as one.
@@ -39,10 +46,19 @@ public final class PeriodicJob: Sendable {
   ///
   /// - Parameter logger: gets a warning for each error that differs from that of the run before.
   public func run(logger: Logger, _ work: () async throws -> Void) async {
+    await run(logger: logger, isIdle: { false }, work)
+  }
+
+  /// Like `run(logger:_:)`, for a job on an event loop whose interval is shorter than a second.
+  ///
+  /// - Parameter isIdle: called after each run that has succeeded. If it returns true, the job leaves out its runs until the next common
+  ///   tick or the next call of `wake`.
+  public func run(logger: Logger, isIdle: () -> Bool, _ work: () async throws -> Void) async {
     if firstDelay > .zero { guard await sleep(for: firstDelay) else { return } }
     var lastCause: String?
     while !Task.isCancelled {
       let start = time.monotonic
+      rest.withLock { $0.isWoken = false }
       var cause: String?
       do { try await work() } catch {
         if error is CancellationError || Task.isCancelled { return }
@@ -54,8 +70,18 @@ public final class PeriodicJob: Sendable {
       let duration = time.monotonic.since(start)
       registry.record(name, endedAt: time.wall, duration: duration, error: cause)
       lastCause = cause
-      guard await sleep(for: includesRun ? interval - duration : interval) else { return }
+      let pause = includesRun ? interval - duration : interval
+      guard await sleep(for: pause, isIdle: cause == nil && isIdle()) else { return }
     }
+  }
+
+  /// Tells an idle job that it has work, from any thread. Its runs are still an interval apart.
+  public func wake() {
+    let sleeper = rest.withLock { rest in
+      rest.isWoken = true
+      return rest.sleeper.take()
+    }
+    if let (loop, condition) = sleeper { loop.post { _ in condition.wake() } }
   }
 
   /// Runs `work` once, for a thread that keeps the interval itself.
@@ -66,8 +92,9 @@ public final class PeriodicJob: Sendable {
   }
 
   /// False if the job is to end.
-  private func sleep(for pause: Duration) async -> Bool {
+  private func sleep(for pause: Duration, isIdle: Bool = false) async -> Bool {
     let deadline = (loop?.time ?? time).tick(in: pause, every: interval)
+    if isIdle { await waitForWork(atLeastUntil: deadline) }
     do throws(CancellationError) {
       if let loop { try await loop.sleep(until: deadline) } else { try await time.sleep(until: deadline) }
     } catch {
@@ -75,17 +102,17 @@ public final class PeriodicJob: Sendable {
     }
     return true
   }
-}
 
-extension TimeSource {
-  /// The end of a pause between two runs of periodic work, rounded to the nearest multiple of the interval, or of a second if that is
-  /// shorter. All periodic work of a process thus shares a few wakeups, which cost an idle node more than the work does.
-  public func tick(in pause: Duration, every interval: Duration? = nil) -> MonotonicInstant {
-    let end = monotonic.advanced(by: pause)
-    let grid = UInt64(min(interval ?? pause, .seconds(1)).wholeNanoseconds)
-    // A test chooses the steps of a manual clock.
-    if isManual || grid == 0 || end.nanoseconds > .max - grid { return end }
-    return MonotonicInstant(nanoseconds: (end.nanoseconds + grid / 2) / grid * grid)
+  private func waitForWork(atLeastUntil deadline: MonotonicInstant) async {
+    guard let loop = EventLoop.current, loop.time.isManual == time.isManual else { return }
+    let condition = AsyncCondition(loop)
+    let isWoken = rest.withLock { rest in
+      if !rest.isWoken { rest.sleeper = (loop, condition) }
+      return rest.isWoken
+    }
+    if isWoken { return }
+    _ = await condition.wait(until: max(deadline, time.nextCommonTick))
+    rest.withLock { $0.sleeper = nil }
   }
 }
 

@@ -195,7 +195,11 @@ extension EventLoop {
     slot.pointee.armed = .max
     if slot.pointee.reading.deadline <= now { finish(&slot.pointee.reading, .timedOut) }
     if slot.pointee.writing.deadline <= now { finish(&slot.pointee.writing, .timedOut) }
-    arm(descriptor, min(slot.pointee.reading.deadline, slot.pointee.writing.deadline))
+    let next = min(slot.pointee.reading.deadline, slot.pointee.writing.deadline)
+    guard next != .max else { return }
+    // A deadline that was extended once is likely to be extended again. Looking at it on a common tick costs no wakeup of its own.
+    let tick = MonotonicInstant(nanoseconds: next).roundedDownToSecond.nanoseconds
+    arm(descriptor, tick > now && !time.isManual ? tick : next)
   }
 
   /// Sets the descriptor's timer to fire no later than `deadline`.

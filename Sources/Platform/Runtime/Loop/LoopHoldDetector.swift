@@ -17,6 +17,9 @@ public struct LoopHoldDetector: Sendable {
   private let limit: Duration
   private var first: Sample?
   private var nextReport: Duration
+  private var lastCPUTime = Duration.zero
+  /// True if the loop has used less than a tenth of the limit between the last two samples, so that samples may be rarer.
+  public private(set) var isIdle = false
 
   public init(limit: Duration) {
     precondition(limit > .zero, "a job may take some time")
@@ -25,6 +28,8 @@ public struct LoopHoldDetector: Sendable {
 
   /// Returns the CPU time of the running job if a report is due.
   public mutating func observe(_ sample: Sample?) -> Duration? {
+    isIdle = sample.map { $0.cpuTime - lastCPUTime < limit / 10 } ?? false
+    lastCPUTime = sample?.cpuTime ?? lastCPUTime
     guard let sample, let first, first.step == sample.step else {
       (first, nextReport) = (sample, limit)
       return nil

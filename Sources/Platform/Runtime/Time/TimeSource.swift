@@ -27,6 +27,10 @@ public struct MonotonicInstant: Hashable, Comparable, Sendable {
   public func since(_ earlier: MonotonicInstant) -> Duration {
     .nanoseconds(nanoseconds > earlier.nanoseconds ? nanoseconds - earlier.nanoseconds : 0)
   }
+
+  var roundedDownToSecond: MonotonicInstant {
+    MonotonicInstant(nanoseconds: nanoseconds - nanoseconds % 1_000_000_000)
+  }
 }
 
 /// A point in wall-clock time.
@@ -104,6 +108,23 @@ extension TimeSource {
 
   public func sleep(for duration: Duration) async throws(CancellationError) {
     try await sleep(until: monotonic.advanced(by: duration))
+  }
+}
+
+extension TimeSource {
+  /// The end of a pause between two runs of periodic work, rounded to the nearest multiple of the interval, or of a second if that is
+  /// shorter. All periodic work of a process thus shares a few wakeups, which cost an idle node more than the work does.
+  public func tick(in pause: Duration, every interval: Duration? = nil) -> MonotonicInstant {
+    let end = monotonic.advanced(by: pause)
+    let grid = UInt64(min(interval ?? pause, .seconds(1)).wholeNanoseconds)
+    // A test chooses the steps of a manual clock.
+    if isManual || grid == 0 || end.nanoseconds > .max - grid { return end }
+    return MonotonicInstant(nanoseconds: (end.nanoseconds + grid / 2) / grid * grid)
+  }
+
+  /// The next whole second of the monotonic clock, at which all periodic work of an idle process runs.
+  public var nextCommonTick: MonotonicInstant {
+    monotonic.advanced(by: .seconds(1)).roundedDownToSecond
   }
 }
 

@@ -47,6 +47,36 @@ import Testing
     #expect(tick >= before.advanced(by: .milliseconds(interval - grid / 2)))
   }
 
+  @Test func anIdleJobRunsOnCommonTicksAndWhenItIsWoken() async throws {
+    try await withLoops(time: time) { group in
+      let start = time.monotonic
+      let begun = LockedValue<[Duration]>([])
+      let job = PeriodicJob(
+        "sweep", every: .milliseconds(250), after: .zero, time: time, on: group.loops[0], registry: registry)
+      group.loops[0].spawn {
+        await job.run(logger: .disabled, isIdle: { true }) {
+          begun.withLock { $0.append(time.monotonic.since(start)) }
+        }
+      }
+      func pass(milliseconds: Int, expectingRuns runs: Int) async throws {
+        try await time.advance(by: .milliseconds(milliseconds), settling: group.loops)
+        try await waitUntil { begun.withLock { $0.count } >= runs }
+        await group.loops[0].run {}
+      }
+      try await pass(milliseconds: 0, expectingRuns: 1)
+      try await pass(milliseconds: 750, expectingRuns: 1)
+      try await pass(milliseconds: 250, expectingRuns: 2)
+      // The next run still waits for the interval.
+      job.wake()
+      try await pass(milliseconds: 100, expectingRuns: 2)
+      try await pass(milliseconds: 150, expectingRuns: 3)
+      try await pass(milliseconds: 500, expectingRuns: 3)
+      job.wake()
+      try await pass(milliseconds: 0, expectingRuns: 4)
+      #expect(begun.withLock { $0 } == [0, 1000, 1250, 1750].map { .milliseconds($0) })
+    }
+  }
+
   @Test func failuresAreCountedAndLoggedOnceAndDoNotEndTheJob() async throws {
     let sink = MemorySink()
     let logging = try LoggingPipeline(sink: sink, levels: try LogLevels(parsing: "debug"))
