@@ -1,4 +1,5 @@
 package import ClusterCalls
+package import Core
 package import Crypto
 package import LibP2P
 package import LogReplication
@@ -81,10 +82,11 @@ package final class PeerNetwork: Sendable {
   /// Opens a stream of a `PeerProtocol` to another node, and runs `body` with it on the connection's loop.
   package func withStream<Output: Sendable>(
     to node: PeerID, protocol name: String, within timeout: Duration? = nil,
+    sending onlyMessage: ByteBuffer? = nil,
     _ body: @escaping @Sendable (PeerStream) async throws -> Output
   ) async throws -> Output {
     guard let host = host.withLock({ $0 }) else { throw PeerError.notConnected(node) }
-    return try await host.withStream(to: node, protocol: name, within: timeout, body)
+    return try await host.withStream(to: node, protocol: name, within: timeout, sending: onlyMessage, body)
   }
 
 }

@@ -26,6 +26,8 @@ final class PeerConnection: @unchecked Sendable {
   /// The streams that wait for space in the output, in the order of their turns.
   private var writers: [PeerStream] = []
   private var isFlushing = false
+  private var lastSent = MonotonicInstant(nanoseconds: 0)
+  private var lastReceived = MonotonicInstant(nanoseconds: 0)
 
   init(
     _ socket: borrowing Connection, _ channel: ConnectionUpgrade.Channel, isDialer: Bool,
@@ -140,6 +142,7 @@ final class PeerConnection: @unchecked Sendable {
           guard try await reader.receive(until: loop.deadline(in: options.silenceMaximum)) > 0 else {
             throw NetworkError.closed
           }
+          lastReceived = loop.now
         }
       } catch NetworkError.timedOut {
         close(.silent(options.silenceMaximum))
@@ -152,12 +155,13 @@ final class PeerConnection: @unchecked Sendable {
 
   private func write(to writer: consuming ConnectionWriter) async {
     var writer = writer
-    var nextPing = loop.deadline(in: options.pingInterval)
+    var nextPing = loop.time.tick(in: options.pingInterval)
     do {
       while failure == nil {
         if loop.now >= nextPing {
-          session.ping()
-          nextPing = loop.deadline(in: options.pingInterval)
+          // Recent bytes in both directions have shown each side that the other is alive.
+          if loop.now.since(min(lastSent, lastReceived)) >= options.pingInterval * 2 / 3 { session.ping() }
+          nextPing = loop.time.tick(in: options.pingInterval)
         }
         if !session.output.isEmpty {
           try await send(to: &writer, until: loop.deadline(in: Self.sendTimeout))
@@ -181,6 +185,7 @@ final class PeerConnection: @unchecked Sendable {
   private func send(to writer: inout ConnectionWriter, until deadline: MonotonicInstant) async throws {
     try channel.noise.sending.encryptAll(&session.output, to: &writer.output)
     wakeNextWriter()
+    lastSent = loop.now
     isFlushing = true
     defer { isFlushing = false }
     try await writer.flush(until: deadline)

@@ -1,4 +1,4 @@
-import Core
+public import Core
 public import Crypto
 public import Runtime
 
@@ -104,9 +104,13 @@ public final class PeerHost: Sendable {
 
   /// Opens a stream to a connected peer, and runs `body` with it on the connection's loop. The stream ends with `body`.
   ///
-  /// - Parameter timeout: for agreeing on the protocol, in place of `Options.handshakeTimeout`.
+  /// - Parameters:
+  ///   - timeout: for agreeing on the protocol, in place of `Options.handshakeTimeout`.
+  ///   - onlyMessage: a small serialized message after which `body` sends nothing. It travels with the proposal of the protocol, so a
+  ///     request and its response take one round trip instead of two.
   public func withStream<Output: Sendable>(
     to peer: PeerID, protocol name: String, within timeout: Duration? = nil,
+    sending onlyMessage: ByteBuffer? = nil,
     _ body: @escaping @Sendable (PeerStream) async throws -> Output
   ) async throws -> Output {
     guard let connection = state.withLock({ $0.table.link(to: peer) }) else {
@@ -115,7 +119,8 @@ public final class PeerHost: Sendable {
     return try await connection.loop.run { [options] in
       try await connection.use(connection.openStream()) { stream in
         _ = try await stream.negotiate(
-          .proposing(name), until: stream.loop.deadline(in: timeout ?? options.handshakeTimeout))
+          .proposing(name), sending: onlyMessage,
+          until: stream.loop.deadline(in: timeout ?? options.handshakeTimeout))
         return try await body(stream)
       }
     }

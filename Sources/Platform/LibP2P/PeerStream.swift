@@ -120,10 +120,18 @@ public final class PeerStream: @unchecked Sendable {
   // MARK: Internal
 
   /// Agrees with the peer on the stream's protocol, and returns its name.
-  func negotiate(_ role: Multistream.Role, until deadline: MonotonicInstant) async throws(PeerError) -> String
-  {
+  ///
+  /// - Parameter onlyMessage: all that this side has to say, which is sent together with its proposal.
+  func negotiate(
+    _ role: Multistream.Role, sending onlyMessage: ByteBuffer? = nil, until deadline: MonotonicInstant
+  ) async throws(PeerError) -> String {
     var output = ByteBuffer()
     var selection = Multistream(role, output: &output)
+    if let onlyMessage {
+      output.appendDelimited(onlyMessage)
+      try await send(output.split(output.count), until: deadline)
+      finishWriting()
+    }
     repeat {
       let selected = try selection.receive(&input, output: &output)
       if !output.isEmpty { try await send(output.split(output.count), until: deadline) }

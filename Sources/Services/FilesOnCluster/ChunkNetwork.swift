@@ -3,6 +3,7 @@ import Core
 package import LibP2P
 package import Lifecycle
 import LogReplication
+import Protobuf
 package import Runtime
 
 /// The client and the server of `ChunkProtocol`, on the connections of the relay. Requests for the node's own
@@ -54,10 +55,13 @@ package final class ChunkNetwork: Sendable {
   {
     // Local requests need no timeout, since the disks have their own deadlines.
     if node == peers.replicator.id { return await respond(to: request, content: content) }
+    let heartbeat = request.operation == .heartbeat ? try request.serializedBytes() : nil
     do {
-      return try await peers.withStream(to: node, protocol: ChunkProtocol.name, within: timeout) { stream in
+      return try await peers.withStream(
+        to: node, protocol: ChunkProtocol.name, within: timeout, sending: heartbeat
+      ) { stream in
         let deadline = stream.loop.deadline(in: timeout)
-        try await stream.send(request, until: deadline)
+        if heartbeat == nil { try await stream.send(request, until: deadline) }
         for piece in content { try await stream.send(piece, until: deadline) }
         let response = try await stream.receive(
           ChunkResponse.self, bytesMaximum: ChunkProtocol.responseBytesMaximum, until: deadline)

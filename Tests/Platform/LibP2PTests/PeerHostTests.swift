@@ -116,6 +116,24 @@ import Testing
     }
   }
 
+  @Test func anOnlyMessageTravelsWithTheProposalAndEndsItsDirection() async throws {
+    try await withLoops { group in
+      let client = try TestHost(1, on: group)
+      let server = try TestHost(2, on: group)
+      try await client.connect(to: server)
+      let message = ByteBuffer("beat")
+      let echoed = try await client.host.withStream(to: server.id, protocol: echoProtocol, sending: message) {
+        stream in
+        while try await stream.receive() > 0 {}
+        return try stream.input.takeDelimited(bytesMaximum: 10)
+      }
+      #expect(echoed == message)
+      await #expect(throws: PeerError.unsupportedProtocol("/other")) {
+        try await client.host.withStream(to: server.id, protocol: "/other", sending: message) { _ in }
+      }
+    }
+  }
+
   @Test func anUnknownPeerNeverSeesAConnection() async throws {
     try await withLoops { group in
       let (stranger, server) = (try TestHost(1, on: group), try TestHost(2, on: group))
