@@ -205,6 +205,12 @@ public final class EtcdClient: Sendable {
   private func call<Request, Response>(
     _ method: GRPCMethod<Request, Response>, _ request: Request, at endpoint: HostPort, timeout: Duration
   ) async throws(EtcdError) -> Response {
+    // From any other thread, each step of the call would be a trip to the connection's loop and back.
+    guard loop.isCurrent else {
+      return try await loop.run { () async throws(EtcdError) in
+        try await self.call(method, request, at: endpoint, timeout: timeout)
+      }
+    }
     let channel = channel(to: endpoint)
     // Releasing a channel aborts its calls, and another task may drop it from the state.
     defer { withExtendedLifetime(channel) {} }

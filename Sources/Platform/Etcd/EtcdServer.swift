@@ -75,7 +75,7 @@ public final class EtcdServer: Sendable {
     await loop.runUncancelled { [loop, logger] in
       process.signal(SIGTERM)
       do throws(NetworkError) {
-        _ = try await process.waitForEnd(within: timeout, on: loop)
+        _ = try await process.waitForEnd(until: loop.deadline(in: timeout), on: loop)
       } catch {
         logger.warning("waiting for etcd failed", ["error": .error(error)])
       }
@@ -191,7 +191,7 @@ public final class EtcdServer: Sendable {
         logger.limited(by: warnings)?.warning("checking etcd's directory failed", ["error": .error(error)])
       }
       do throws(NetworkError) {
-        if try await process.waitForEnd(within: Self.checkInterval, on: loop) { return }
+        if try await process.waitForEnd(until: loop.time.tick(in: Self.checkInterval), on: loop) { return }
       } catch {
         // A lack of descriptors in the node is no reason to end etcd.
         if case .cancelled = error { throw CancellationError() }

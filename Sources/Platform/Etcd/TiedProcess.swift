@@ -168,10 +168,10 @@ package struct TiedProcess: Sendable {
 
   package func signal(_ number: Int32) { kill(id, number) }
 
-  /// Returns true if a child with a file for its output has ended within `timeout`. The caller runs on `loop`.
-  func waitForEnd(within timeout: Duration, on loop: EventLoop) async throws(NetworkError) -> Bool {
+  /// Returns true if a child with a file for its output has ended by `deadline`. The caller runs on `loop`.
+  func waitForEnd(until deadline: MonotonicInstant, on loop: EventLoop) async throws(NetworkError) -> Bool {
     do throws(NetworkError) {
-      try await WatchedDescriptor(socket, on: loop).wait(for: .readable, until: loop.deadline(in: timeout))
+      try await WatchedDescriptor(socket, on: loop).wait(for: .readable, until: deadline)
       return true
     } catch {
       guard case .timedOut = error else { throw error }
