@@ -149,6 +149,7 @@ extension PeerReplicator {
     guard value.generation == election.known.generation else {
       throw ReplicationError("\(stream.peer) has another generation")
     }
+    probedVersions[stream.peer] = value.version
     noteHint(version: value.version)
     return message
   }

@@ -61,6 +61,8 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
   let leaderChanged: AsyncCondition
   /// True if another node claims to know a newer `Leadership` than this node.
   private var hasHint = false
+  /// The version of the `Leadership` in the last probe, or response to a probe, of each connected node.
+  var probedVersions: [PeerID: UInt64] = [:]
   private let hinted: AsyncCondition
   /// For each connected node of another release, a protocol of this release that the node lacks.
   private var missingProtocols: [PeerID: String] = [:]
@@ -304,7 +306,10 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
   private func updatePeers() { authorized.update(peers, to: election.known.roster, now: loop.time.wall) }
 
   private func handle(_ event: PeerEvent) {
-    if case .disconnected(let peer, _) = event { missingProtocols[peer] = nil }
+    if case .disconnected(let peer, _) = event {
+      missingProtocols[peer] = nil
+      probedVersions[peer] = nil
+    }
     if case .connected = event { leaderChanged.wake() }
     if !isStopping { logger.report(event, among: election.known.roster) }
     publish()
@@ -360,7 +365,13 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
 
   private func sendHeartbeats() async {
     repeat {
-      _ = await probe(asCandidate: false)
+      // A probe carries only a hint, which is of no use between nodes that know the same version.
+      let known = election.known
+      if peers.connectedPeers.contains(where: {
+        known.roster[$0] != nil && probedVersions[$0] != known.version
+      }) {
+        _ = await probe(asCandidate: false)
+      }
       updatePeers()
       publish { ($0.followers, $0.slow) = (term?.followers ?? [], term?.state.pace.slow ?? []) }
     } while await tick(timing.poll)
