@@ -14,12 +14,16 @@ package struct EventLoopService: Service {
     "raise the hard limit of open files: LimitNOFILE= in systemd, --ulimit nofile= in Docker, or ulimit -n"
 
   private let group: EventLoopGroup
+  private let monitorLoop: EventLoop
   private let logger: Logger
   package var name: String { "loops" }
 
   /// Registers the metrics of the loops.
-  package init(_ group: EventLoopGroup, metrics: MetricRegistry, logger: Logger) {
+  package init(
+    _ group: EventLoopGroup, watchedFrom monitorLoop: EventLoop, metrics: MetricRegistry, logger: Logger
+  ) {
     self.group = group
+    self.monitorLoop = monitorLoop
     self.logger = logger
     Self.register(group, in: metrics)
     Self.registerDescriptors(of: group, in: metrics)
@@ -34,15 +38,18 @@ package struct EventLoopService: Service {
   }
 
   package func run() async throws {
-    await withDiscardingTaskGroup { tasks in
-      tasks.addTask { await watchJobs() }
-      await watchConnections()
+    await monitorLoop.run {
+      await withDiscardingTaskGroup { tasks in
+        tasks.addTask { await watchJobs() }
+        await watchConnections()
+      }
     }
   }
 
   private func watchJobs() async {
     var detectors = group.loops.map { _ in LoopHoldDetector(limit: Self.holdLimit) }
-    await PeriodicJob("held-loops", every: Self.sampleInterval, time: SystemTime()).run {
+    let job = PeriodicJob("held-loops", every: Self.sampleInterval, time: SystemTime())
+    await job.run(logger: logger, isIdle: { detectors.allSatisfy(\.isIdle) }) {
       for (index, loop) in group.loops.enumerated() {
         guard let held = detectors[index].observe(loop.sample()) else { continue }
         logger.log(

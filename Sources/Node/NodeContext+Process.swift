@@ -40,7 +40,7 @@ extension NodeContext {
     var limits = ServiceGroup.Limits()
     limits.stopWithin = stopWithin
     let eventLoops = EventLoopService(
-      loops, metrics: metrics, logger: acceptsClients ? logger("node") : .disabled)
+      loops, watchedFrom: monitorLoop, metrics: metrics, logger: acceptsClients ? logger("node") : .disabled)
     let manager = try ServiceManager(
       loops: { loops.loops + provided(EventLoop.self) }, isRestarting: { isRestarting },
       logger: logger("lifecycle"))

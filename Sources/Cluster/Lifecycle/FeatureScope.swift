@@ -47,7 +47,7 @@ package final class FeatureScope: Sendable {
   /// Returns the running value of a feature that comes earlier in the list. While that feature has not
   /// started, this feature waits too.
   package func need<Needed: Feature>(_ feature: Needed.Type) async throws -> Needed.Running {
-    try await standBy { !features.isOnStandby(feature) }
+    try await standByMonitoring { [features] in !features.isOnStandby(feature) }
     require { [features] in features.obstacle(of: feature) }
     do {
       return try await features.running(feature)
@@ -82,9 +82,14 @@ package final class FeatureScope: Sendable {
     while try await !condition() { try await features.standBy(name) }
   }
 
+  /// Like `standBy(until:)`, for a condition that the monitor loop can test without waking the start.
+  private func standByMonitoring(_ condition: @escaping @Sendable () -> Bool) async throws {
+    while !condition() { try await features.standBy(name, until: condition) }
+  }
+
   /// Ends the first phase of a feature that runs only on the leader. The node then leads until its process ends.
   package func waitUntilLeading() async throws {
-    try await standBy { mayLead }
+    try await standByMonitoring { [features, name] in features.mayLead(name) }
     for step in state.withLock({ $0.leaderSteps }) { try await step() }
     state.withLock { $0.leaderSteps = [] }
   }
@@ -117,9 +122,9 @@ package final class FeatureScope: Sendable {
     state.withLock { $0.cleanups.append(cleanup) }
   }
 
-  /// Starts a task on an event loop now. Cancelling it and waiting for its end is a step of the stop.
+  /// Starts a task now, by default on the background loop. Cancelling it and waiting for its end is a step of the stop.
   package func spawn(on loop: EventLoop? = nil, _ body: @escaping @Sendable () async -> Void) {
-    let task = (loop ?? loops.next()).spawn(body)
+    let task = (loop ?? context.backgroundLoop).spawn(body)
     onStop { _ in
       task.cancel()
       await task.value
@@ -129,19 +134,29 @@ package final class FeatureScope: Sendable {
   /// Repeats `work` on an event loop until the feature stops, as a job that operators find under its name. An error is logged, and
   /// the next run tries again.
   ///
-  /// - Parameter firstDelay: the pause before the first run; nil for the interval.
+  /// - Parameters:
+  ///   - firstDelay: the pause before the first run; nil for the interval.
+  ///   - isIdle: see `PeriodicJob.run(logger:isIdle:_:)`.
+  @discardableResult
   package func every(
     _ interval: Duration, _ name: String, after firstDelay: Duration? = nil, on loop: EventLoop? = nil,
+    isIdle: @autoclosure @escaping @Sendable () -> Bool = false,
     _ work: @escaping @Sendable () async throws -> Void
-  ) {
+  ) -> PeriodicJob {
     let job = PeriodicJob(name, every: interval, after: firstDelay, time: time)
-    spawn(on: loop) { [logger] in await job.run(logger: logger, work) }
+    spawn(on: loop) { [logger] in await job.run(logger: logger, isIdle: isIdle, work) }
+    return job
   }
 
   /// Adds background work of a serving node, off the event loops. It begins after the start, and is cancelled
   /// after the last step of the stop. An error in the work ends the node.
   package func run(_ job: @escaping @Sendable () async throws -> Void) {
     state.withLock { $0.jobs.append(job) }
+  }
+
+  /// Like `run`, on the monitor loop. It is for periodic work that is short and never blocks.
+  package func monitor(_ job: @escaping @Sendable () async throws -> Void) {
+    run { [context] in try await context.monitorLoop.run(job) }
   }
 
   /// Starts a service of a lower layer as a part of this feature.
@@ -153,7 +168,7 @@ package final class FeatureScope: Sendable {
 
   /// Keeps the feature's health up to date while the node serves.
   package func reportHealth(_ current: @escaping @Sendable () async -> HealthState) {
-    run { [self] in
+    monitor { [self] in
       await PeriodicJob("health", every: Self.healthInterval, after: .zero, time: time).run {
         let found = await current()
         if !isStopping { health.state = found }

@@ -6,7 +6,7 @@ protocol FeatureEntry: Service {
   var isOnStandby: Bool { get }
   var isOpening: Bool { get }
   func wake()
-  func standBy() async throws
+  func standBy(until condition: (@Sendable () -> Bool)?) async throws
 }
 
 extension Feature {
@@ -34,6 +34,8 @@ final class FeatureService<Started: Feature>: FeatureEntry {
   private let features: Features
   private let phase = LockedValue(Phase.starting)
   private let isPaused = LockedValue(false)
+  /// The condition for which the start is paused, if it can be tested from outside.
+  private let awaited = LockedValue<(@Sendable () -> Bool)?>(nil)
   /// The task that runs both phases of the start, in a serving process.
   private let task = LockedValue<Task<Void, any Error>?>(nil)
   /// A stream that ends when the next feature may start.
@@ -78,7 +80,9 @@ final class FeatureService<Started: Feature>: FeatureEntry {
 
   func wake() { wakeups.continuation.yield() }
 
-  func standBy() async throws {
+  func standBy(until condition: (@Sendable () -> Bool)?) async throws {
+    awaited.withLock { $0 = condition }
+    defer { awaited.withLock { $0 = nil } }
     if !hasStarted, case .waiting = phase.withLock({ exchange(&$0, with: .standby) }) {
       context.health.component(name).state = .ready
     }
@@ -181,16 +185,18 @@ final class FeatureService<Started: Feature>: FeatureEntry {
         }
         if !task.isCancelled { try result.get() }
       }
-      group.addTask { [self] in
-        while !hasStarted || isOnStandby {
-          try await context.time.sleep(until: context.time.tick(in: Self.retryInterval))
-          wake()
-        }
-      }
+      group.addTask { [self] in try await context.monitorLoop.run { try await self.retryUntilStarted() } }
       group.addTask { [self] in
         for await _ in starting.stream {}
         try await scope?.runJobs()
       }
+    }
+  }
+
+  private func retryUntilStarted() async throws {
+    while !hasStarted || isOnStandby {
+      try await context.time.sleep(until: context.time.tick(in: Self.retryInterval))
+      if awaited.withLock({ $0 })?() ?? true { wake() }
     }
   }
 

@@ -85,11 +85,13 @@ package final class Features: Sendable {
   package func obstacle(of feature: (some Feature).Type) -> String? { service(of: feature)?.scope?.obstacle }
 
   /// Suspends a feature's start until something may have changed. A command does not wait.
-  func standBy(_ name: String) async throws {
+  ///
+  /// - Parameter condition: while it is false, the start is not woken every second.
+  func standBy(_ name: String, until condition: (@Sendable () -> Bool)? = nil) async throws {
     guard isServing, let entry = entries.withLock({ $0 }).first(where: { $0.name == name }) else {
       throw notLeader
     }
-    try await entry.standBy()
+    try await entry.standBy(until: condition)
   }
 
   /// The name of the first feature that has waited for the other nodes, and is now going on with its start.

@@ -9,6 +9,13 @@ package struct NodeContext: Sendable {
   package let metrics = MetricRegistry()
   package let health = Health()
   package let loops: EventLoopGroup
+  /// The loop of `loops` that runs background work. A periodic job on any other loop would wake one more thread.
+  package var backgroundLoop: EventLoop { loops.loops[0] }
+  /// The loop for periodic work that must go on while a job holds one of `loops`, such as health reports. It ends with the context.
+  package var monitorLoop: EventLoop { monitors.loops[0] }
+  /// Runs the short blocking calls of the periodic jobs on `backgroundLoop`.
+  package let checks: BlockingBatcher
+  private let monitors: EventLoopGroup
   /// True on a node of a cluster; false on a single node.
   let isInCluster: Bool
   /// The router of calls to and from the other nodes of a cluster.
@@ -33,6 +40,12 @@ package struct NodeContext: Sendable {
     var loops = loops
     loops.time = clock
     self.loops = try EventLoopGroup(loops)
+    checks = BlockingBatcher(on: self.loops.loops[0])
+    var monitors = EventLoopGroup.Configuration(loops: 1)
+    monitors.name = "monitor"
+    monitors.poolThreads = 1
+    monitors.time = clock
+    self.monitors = try EventLoopGroup(monitors)
     calls = CallRouter(on: self.loops, metrics: metrics, patience: leaderPatience)
     self.data = data
     _ = ProcessMetrics(registry: metrics)

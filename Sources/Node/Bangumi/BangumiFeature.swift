@@ -99,12 +99,12 @@ package struct BangumiFeature: NodeFeature {
       let health = scope.context.health.component("catalogue-messages")
       health.state = .ready
       let queue = try QueuedMessages(of: domain, in: log, health: health, logger: logger, time: time)
-      try await scope.whenLeading { scope.spawn { await queue.run() } }
+      try await scope.whenLeading { scope.spawn(on: scope.loops.next()) { await queue.run() } }
     }
     let cache = ResponseCache(
       of: domain, bytesMaximum: BangumiConfiguration.cacheBytesMaximum, isInCluster: isServedOnFollowers,
       logger: logger, time: time)
-    scope.spawn { await cache.run() }
+    scope.spawn(on: scope.loops.next()) { await cache.run() }
     try await serve(BangumiStorage(location, time: time), cache: cache, scope)
     let canImport = !isCaptured
     scope.health.state = await health(of: domain, canImport: canImport, wasReady: false)
@@ -138,7 +138,7 @@ package struct BangumiFeature: NodeFeature {
       time: scope.time)
     if let server { return server }
     let search = try EmbeddedSearch(store, cache: cache, logger: scope.logger, time: scope.time)
-    let loop = scope.loops.next()
+    let loop = scope.context.backgroundLoop
     scope.spawn(on: loop) { await search.run(on: loop) }
     return search
   }

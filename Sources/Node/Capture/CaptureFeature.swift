@@ -70,7 +70,7 @@ package struct CaptureFeature: NodeFeature {
       do { try await debezium.rewindAfterLoss() } catch {
         logger.error("comparing the Debezium topics with canal failed", ["cause": .string("\(error)")])
       }
-      scope.spawn { await debezium.run() }
+      scope.spawn(on: scope.loops.next()) { await debezium.run() }
     }
     scope.health.state = health(failedLater: [], logger)
     scope.reportHealth { health(failedLater: projection.failures + (debezium?.failures ?? []), logger) }

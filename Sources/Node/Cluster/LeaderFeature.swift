@@ -41,7 +41,7 @@ struct LeaderFeature: NodeFeature {
     let fitness = replication.control.fitness
     scope.health.state = .notReady(reason: "waiting for a leader")
     scope.run { for await _ in replicator.statuses { features.wakeWaiting() } }
-    scope.run {
+    scope.monitor {
       var lastServed: MonotonicInstant?
       var lastObstacle = time.monotonic
       while !scope.isStopping {

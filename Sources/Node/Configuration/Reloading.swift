@@ -63,7 +63,9 @@ struct CertificateRenewal: Service {
   let name = "certificates"
   let context: NodeContext
 
-  func run() async throws {
+  func run() async throws { await context.monitorLoop.run { await renew() } }
+
+  private func renew() async {
     await PeriodicJob(name, every: Self.interval, time: context.time).run {
       for listener in context.provided(ListenerTLS.self) {
         do {

@@ -117,7 +117,7 @@ package struct SyncFeature: NodeFeature {
     let interruptedPulls = InterruptedPullFile(
       scope.data / "interrupted-pulls.json", files: fileSystem, for: hub, logger: logger)
     await interruptedPulls.load()
-    scope.run { await interruptedPulls.run(time) }
+    scope.monitor { await interruptedPulls.run(time) }
     scope.onStop { _ in await interruptedPulls.store() }
 
     let files = try await openFiles(scope)
