@@ -20,6 +20,7 @@ struct TopologyFeature: NodeFeature {
 
   private static let membersInterval = Duration.seconds(1)
 
+  private let recorded = CachedQuery<[ClusterNode]>()
   private let labels = FailureDomainLabels()
   private let creation: TopologyCommand?
   private let absent: AbsentNodes?
@@ -59,8 +60,10 @@ struct TopologyFeature: NodeFeature {
     else {
       return
     }
-    let members = try await domain.read { tables throws(DatabaseError) in
-      try await TopologyQueries(tables).nodes(includingRemoved: true)
+    let members = try await recorded.value(in: domain) {
+      try await domain.read { tables throws(DatabaseError) in
+        try await TopologyQueries(tables).nodes(includingRemoved: true)
+      }
     }
     var found: [String: String] = [:]
     for node in status.leadership.roster.nodes {

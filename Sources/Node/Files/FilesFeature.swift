@@ -92,9 +92,10 @@ package struct FilesFeature: NodeFeature {
     scope.onStop { _ in await service.stop() }
     scope.spawn { await service.maintain() }
     scope.spawn { await chunks.monitorDisks() }
+    let policies = CachedQuery<Void>()
     scope.every(.seconds(1), "files-cluster") {
-      try await service.updatePolicies()
-      try await disks.recordStates()
+      try await policies.value(in: cluster) { try await service.updatePolicies() }
+      try await disks.recordStates(usesCache: true)
     }
     if scope.isServing {
       if !chunks.isInCluster { scope.every(.seconds(1), "files-packs") { try await chunks.maintainPacks() } }
@@ -195,7 +196,7 @@ package struct FilesFeature: NodeFeature {
       await holders.sendHeartbeats()
       chunks.followHolders()
     }
-    scope.every(.seconds(1), "files-disks") { try await disks.refresh() }
+    scope.every(.seconds(1), "files-disks") { try await disks.refresh(usesCache: true) }
     return Storage(disks: disks, epoch: leadership.epoch)
   }
 

@@ -5,7 +5,7 @@ import Runtime
 extension Store {
   /// Like `Tables.replaceViews`, from any thread. It takes a write transaction only if something differs.
   public func replaceViews(_ relations: [Relation]) async throws(DatabaseError) {
-    let isCurrent = try await read { tables throws(DatabaseError) in
+    let isCurrent = try await read(isBrief: true) { tables throws(DatabaseError) in
       switch tables.session {
       case .sqlite(let connection): try connection.statements(forViews: relations).isEmpty
       case .postgres(let connection):

@@ -37,7 +37,7 @@ public final class CompiledRegistry: TableRegistry {
     for name in engine.statuses.map(\.projection) {
       do {
         guard let tables = try entries.withLock({ $0[name] }) ?? open(name) else { continue }
-        _ = tables.layout(of: try await tables.reader.views())
+        try await tables.followViews()
         entries.withLock { $0[name] = tables }
         try await tables.reader.releaseReplacedTables()
       } catch {
@@ -83,6 +83,8 @@ private final class CompiledTables: PublishedTables {
   private let pool: BlockingPool
   private let projections: @Sendable () throws -> [any Projection]
   private let latest = LockedValue(Layout())
+  /// The state of the tables before `followViews` last read them.
+  private let followed = LockedValue<ViewReader.Snapshot?>(nil)
 
   init(
     _ projection: any PublishedProjection, _ reader: ViewReader, changes: [ViewPublisher],
@@ -101,6 +103,14 @@ private final class CompiledTables: PublishedTables {
   }
 
   var schema: PublishedSchema { latest.withLock { $0.schema } }
+
+  /// Reads the views again, which only an event or a rebuild can have changed.
+  func followViews() async throws(DatabaseError) {
+    let current = reader.current
+    if followed.withLock({ $0 }) == current { return }
+    _ = layout(of: try await reader.views())
+    followed.withLock { $0 = current }
+  }
 
   func layout(of views: [Relation]) -> Layout {
     let known = latest.withLock { $0 }

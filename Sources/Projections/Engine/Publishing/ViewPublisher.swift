@@ -135,8 +135,11 @@ public final class ViewPublisher: Sendable {
         lastFailure.withLock { $0 = nil }
       }
       published = positions
+      var earliest = time.monotonic.advanced(by: Self.pause)
       repeat {
-        try await time.sleep(for: Self.pause)
+        try await time.sleep(until: earliest)
+        // This passes during a wait that lasts until its timeout, so an idle view has no second timer.
+        earliest = time.monotonic.advanced(by: Self.pause)
       } while await !reader.waitForChange(after: positions, timeout: Self.checkInterval)
         && reader.current.generation == generation
     }

@@ -60,6 +60,8 @@ public final class ClusterDisks: Sendable {
   private let membership: MembershipSource
   private let logger: Logger
   private let mutex = AsyncMutex()
+  private let cachedRecords = CachedQuery<([NodeID: ClusterNode], [ClusterDisk])>()
+  private let cachedNumbers = CachedQuery<[UInt32: UUID]>()
   /// The reasons why configured disks cannot be added, by their names.
   private let refusals = LockedValue<[String: String]>([:])
 
@@ -82,8 +84,8 @@ public final class ClusterDisks: Sendable {
   }
 
   /// Returns the disks that belong in the chunk store, keyed by their names in the store.
-  func disksByName() async throws(FileOperationError) -> [String: ClusterDisk] {
-    let (nodes, disks) = try await records()
+  func disksByName(usesCache: Bool = false) async throws(FileOperationError) -> [String: ClusterDisk] {
+    let (nodes, disks) = try await records(usesCache: usesCache)
     return disks.filter(isInStore).reduce(into: [:]) { $0[name(of: $1.name, on: nodes[$1.node])] = $1 }
   }
 
@@ -91,6 +93,15 @@ public final class ClusterDisks: Sendable {
   /// log may list if the log came from a cluster.
   private func isInStore(_ disk: ClusterDisk) -> Bool {
     disk.state != .retired && (chunks.isInCluster || disk.node == node)
+  }
+
+  private func records(usesCache: Bool) async throws(FileOperationError) -> (
+    [NodeID: ClusterNode], [ClusterDisk]
+  ) {
+    guard usesCache else { return try await records() }
+    return try await cachedRecords.value(in: cluster) { () async throws(FileOperationError) in
+      try await records()
+    }
   }
 
   private func records() async throws(FileOperationError) -> ([NodeID: ClusterNode], [ClusterDisk]) {
@@ -102,14 +113,16 @@ public final class ClusterDisks: Sendable {
     return (found.0.reduce(into: [:]) { $0[$1.id] = $1 }, found.1)
   }
 
-  private func read() async throws(FileOperationError) -> Snapshot {
-    let (nodes, disks) = try await records()
+  private func read(usesCache: Bool = false) async throws(FileOperationError) -> Snapshot {
+    let (nodes, disks) = try await records(usesCache: usesCache)
     guard let membership = membership(Array(nodes.values)) else {
       throw FileOperationError(.wouldBlock, "the cluster has not recorded this node yet")
     }
-    return Snapshot(
-      nodes: nodes, lineage: DiskLineage(disks, numbered: try await namespace.numberedDisks()),
-      membership: membership)
+    if !usesCache { cachedNumbers.invalidate() }
+    let numbered = try await cachedNumbers.value(in: namespace) { () async throws(FileOperationError) in
+      try await namespace.numberedDisks()
+    }
+    return Snapshot(nodes: nodes, lineage: DiskLineage(disks, numbered: numbered), membership: membership)
   }
 
   private func marker(of disk: String, on node: NodeID) -> DiskMarker {
@@ -120,21 +133,26 @@ public final class ClusterDisks: Sendable {
 
   /// Adds the disks that the nodes have configured, and updates the store. A disk that is refused becomes one
   /// of the `problems`.
-  public func refresh() async throws(FileOperationError) {
+  ///
+  /// - Parameter usesCache: true in a periodic job. See `CachedQuery`.
+  public func refresh(usesCache: Bool = false) async throws(FileOperationError) {
     await mutex.lock()
     defer { mutex.unlock() }
-    let refused = try await addConfiguredDisks(untilRefusal: false).mapValues { $0.reason ?? "\($0)" }
+    let refused = try await addConfiguredDisks(untilRefusal: false, usesCache: usesCache).mapValues {
+      $0.reason ?? "\($0)"
+    }
     let before = refusals.withLock { exchange(&$0, with: refused) }
     for (name, reason) in refused where before[name] != reason {
       logger.error("adding a disk failed", ["disk": .string(name), "cause": .string(reason)])
     }
-    try await updateStore()
+    try await updateStore(usesCache: usesCache)
   }
 
   /// Adds the configured disks that have no record. Returns the errors of refused disks, keyed by disk name.
-  func addConfiguredDisks(untilRefusal: Bool) async throws(FileOperationError) -> [String: FileOperationError]
+  func addConfiguredDisks(untilRefusal: Bool, usesCache: Bool = false) async throws(FileOperationError)
+    -> [String: FileOperationError]
   {
-    var (snapshot, refused) = (try await read(), [String: FileOperationError]())
+    var (snapshot, refused) = (try await read(usesCache: usesCache), [String: FileOperationError]())
     for (node, holder) in snapshot.membership.holders {
       await record(
         holder.configured.reduce(into: [:]) { $0[$1.name] = $1.path }, of: snapshot.inUse(on: node))
@@ -175,8 +193,8 @@ public final class ClusterDisks: Sendable {
   }
 
   /// Numbers the new disks, and gives the holders and the chunk store the disks of the domain.
-  func updateStore() async throws(FileOperationError) {
-    let snapshot = try await read()
+  func updateStore(usesCache: Bool = false) async throws(FileOperationError) {
+    let snapshot = try await read(usesCache: usesCache)
     for (node, holder) in snapshot.membership.holders { await holder.assign(snapshot.assignment(of: node)) }
     var held: [DiskNumber: HeldDisk] = [:]
     for disk in snapshot.lineage.disks where isInStore(disk) {
@@ -206,6 +224,8 @@ public final class ClusterDisks: Sendable {
     -> DiskNumber
   {
     if let number = lineage.number(of: disk) { return DiskNumber(number) }
+    // The namespace responds before its log shows the event.
+    defer { cachedNumbers.invalidate() }
     do throws(CommandError<FileOperationError>) {
       return DiskNumber(try await namespace.submit(.numberDisk(lineage.origin(of: disk).id.uuid)).reply.disk)
     } catch {
@@ -215,9 +235,9 @@ public final class ClusterDisks: Sendable {
 
   /// Records the disks whose state has changed, or whose free space has changed by more than 1% of their
   /// size.
-  public func recordStates() async throws(FileOperationError) {
+  public func recordStates(usesCache: Bool = false) async throws(FileOperationError) {
     let current = chunks.disks
-    for (name, known) in try await disksByName() {
+    for (name, known) in try await disksByName(usesCache: usesCache) {
       guard let disk = current.first(where: { $0.id == name }) else { continue }
       let (total, free) = (Int(clamping: disk.totalBytes), Int(clamping: disk.availableBytes))
       let state: Topology.DiskState =

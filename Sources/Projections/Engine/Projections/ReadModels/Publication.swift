@@ -114,7 +114,8 @@ extension Store {
   @discardableResult
   package func createViews(of projection: any Projection) async throws(EngineError) -> [Relation] {
     do {
-      let views = try await read { tables throws(DatabaseError) in try await projection.views(reading: tables)
+      let views = try await read(isBrief: true) { tables throws(DatabaseError) in
+        try await projection.views(reading: tables)
       }
       if !views.isEmpty { try await replaceViews(views) }
       return views

@@ -6,7 +6,7 @@ package import Runtime
 /// gateways, so that a slow query of another service delays no client. The connections are opened on first
 /// use, and again after a swap.
 package final class ViewReader: Sendable {
-  package struct Snapshot: Sendable {
+  package struct Snapshot: Equatable, Sendable {
     package let generation: Generation
     /// The position of the tables in each partition, in partition order.
     package let positions: [ConsistencyToken]
