@@ -1,10 +1,15 @@
 import Bangumi
 import Capture
+import Observability
 import Runtime
 
 /// The documents of each search index that events have made outdated.
 final class SearchChanges: Sendable {
   private let outdated = LockedValue<[SearchIndex: OutdatedDocuments]>([:])
+  /// The job that reads the outdated documents.
+  let indexer = LockedValue<PeriodicJob?>(nil)
+
+  var isEmpty: Bool { outdated.withLock { $0.values.allSatisfy(\.isEmpty) } }
 
   func update<Output>(_ index: SearchIndex, _ body: (inout OutdatedDocuments) -> Output) -> Output {
     outdated.withLock { body(&$0[index, default: OutdatedDocuments()]) }
@@ -14,6 +19,7 @@ final class SearchChanges: Sendable {
     outdated.withLock { outdated in
       for index in SearchIndex.allCases { outdated[index, default: OutdatedDocuments()].addAll() }
     }
+    wakeIndexer()
   }
 
   /// Returns the first of some indexes whose rows all have to be read again, which the caller now begins.
@@ -27,6 +33,7 @@ final class SearchChanges: Sendable {
     update(source.index) { outdated in
       for case .integer(let id) in ids { outdated.add(id, isEdited: isEdited) }
     }
+    wakeIndexer()
   }
 
   /// Takes an event that may have changed all rows of a table.
@@ -40,5 +47,8 @@ final class SearchChanges: Sendable {
     }
     guard let source = description(table).flatMap({ SearchSource(table: $0.name) }) else { return }
     update(source.index) { $0.addAll() }
+    wakeIndexer()
   }
+
+  private func wakeIndexer() { indexer.withLock { $0 }?.wake() }
 }

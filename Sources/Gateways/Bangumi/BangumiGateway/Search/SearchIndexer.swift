@@ -56,7 +56,9 @@ final class SearchIndexer {
   func run() async {
     var nextAttempt = time.monotonic
     let job = PeriodicJob("bangumi-search", every: Self.turnInterval, after: .zero, time: time)
-    await job.run(logger: logger) {
+    changes.indexer.withLock { $0 = job }
+    defer { changes.indexer.withLock { $0 = nil } }
+    await job.run(logger: logger, isIdle: { changes.isEmpty }) {
       if nextAttempt > time.monotonic { try await time.sleep(until: nextAttempt) }
       do {
         while try await takeTurn() { try Task.checkCancellation() }

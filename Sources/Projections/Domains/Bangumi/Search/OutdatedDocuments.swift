@@ -18,6 +18,8 @@ public struct OutdatedDocuments: Sendable {
 
   public var hasEdits: Bool { !edited.isEmpty }
 
+  public var isEmpty: Bool { edited.isEmpty && counted.isEmpty && queue.isEmpty && !needsScan }
+
   /// - Parameter isEdited: false if only counters of the document have changed.
   public mutating func add(_ id: Int64, isEdited: Bool) {
     if isEdited { edited.insert(id) } else { counted.insert(id) }
