@@ -27,6 +27,7 @@ package final class SharedPrincipals: Sendable {
   private let table: PrincipalTable
   private let settings: SharedSettings
   private let wiring = LockedValue<Wiring?>(nil)
+  private let reporter = LockedValue<PeriodicJob?>(nil)
   private let applied = LockedValue(SettingsState())
   private let applying = AsyncMutex()
   /// The principals in the node's files, as they are reported.
@@ -59,13 +60,18 @@ package final class SharedPrincipals: Sendable {
     // The first report turns an error into `settings.failure`.
     try await apply((try? await settings.stored()) ?? SettingsState(), new)
     wiring.withLock { $0 = new }
-    scope.every(Self.interval, "shared-\(group)", after: .zero) { [self] in
+    let job = scope.every(Self.interval, "shared-\(group)", after: .zero, isIdle: !self.settings.isReportDue)
+    { [self] in
       await catchUp()
       try await settings.report(values.withLock { $0 }, isPartial: !isRead)
     }
+    reporter.withLock { $0 = job }
+    scope.onStop { [reporter] _ in reporter.withLock { $0 = nil } }
+    scope.spawn { [settings] in await settings.watch(job.wake) }
     try await scope.whenLeading { [self] in
       await catchUp()
       settings.lead(scope) { _ in [:] }
+      job.wake()
     }
   }
 
@@ -106,7 +112,7 @@ package final class SharedPrincipals: Sendable {
       let foreign = shared.filter { $0.value != SettingsState.withdrawn && own[$0.key] == nil }.keys
       lacking.withLock { $0 = Set(foreign.map { String($0.prefix { $0 != " " }) }).sorted() }
     }
-    values.withLock { [own] in $0 = own }
+    if values.withLock({ [own] in exchange(&$0, with: own) != own }) { reporter.withLock { $0 }?.wake() }
     overruled.withLock { [names] in $0 = names.sorted() }
     return principals
   }

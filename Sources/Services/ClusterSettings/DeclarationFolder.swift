@@ -29,6 +29,7 @@ package final class DeclarationFolder: Sendable {
   private let mustExist: Bool
   private let shared: SharedSettings
   private let pool: BlockingPool
+  private let checks: BlockingBatcher
   private let logger: Logger
   private let state = LockedValue(State())
   private let scanning = AsyncMutex()
@@ -39,6 +40,7 @@ package final class DeclarationFolder: Sendable {
   ) {
     (self.path, self.mustExist, self.shared) = (path, mustExist, shared)
     (pool, logger) = (scope.loops.pool, scope.context.logger("projections"))
+    checks = scope.context.checks
   }
 
   /// The reasons why files of this node are not in force, by the name of the projection.
@@ -70,7 +72,7 @@ package final class DeclarationFolder: Sendable {
     // A leader whose folder cannot be read must still take the reports of the other nodes.
     var failure: (any Error)?
     if let path {
-      do { try await pool.perform { [self] in note(try read(path)) } } catch { failure = error }
+      do { try await checks.perform { [self] in note(try read(path)) } } catch { failure = error }
     }
     let known = state.withLock { $0 }
     // Removing a file drops nothing.

@@ -57,6 +57,7 @@ package final class SharedSettings: Sendable {
     var lastListed: [String: MonotonicInstant] = [:]
     var response = Response()
     var failure: String?
+    var isReportDue = true
   }
 
   private let group: String
@@ -105,6 +106,36 @@ package final class SharedSettings: Sendable {
   package var refusals: [String: String] { state.withLock { $0.response.refusals.mapValues(\.reason) } }
   /// The reason why the last report has failed.
   package var failure: String? { state.withLock { $0.failure } }
+
+  /// True while the last report has no final response, so that `report` should be called again soon.
+  package var isReportDue: Bool { state.withLock { $0.isReportDue } }
+
+  /// Calls `body` after each change of the stored settings of any group, until the task is cancelled. A change may be missed while the
+  /// topic cannot be read.
+  package func watch(_ body: () -> Void) async {
+    while !Task.isCancelled {
+      do {
+        let topic = try TopicName(Self.topicText)
+        if !log.hasTopic(topic) {
+          for await _ in log.topicChanges() where log.hasTopic(topic) { break }
+        }
+        try await follow(PartitionID(topic, 0), body)
+      } catch {
+        if Task.isCancelled { return }
+        // The next report has the same error, and makes it the `failure`.
+        logger.debug("watching settings failed", ["cause": .error(error)])
+      }
+      do { try await time.sleep(until: time.nextCommonTick) } catch { return }
+    }
+  }
+
+  private func follow(_ partition: PartitionID, _ body: () -> Void) async throws {
+    var subscription = try await log.partition(partition).subscribe(from: .end)
+    while true {
+      body()
+      _ = try await subscription.next()
+    }
+  }
 
   private var log: EventLog {
     guard let log = state.withLock({ $0.log }) else { preconditionFailure("the settings are open") }
@@ -170,7 +201,9 @@ package final class SharedSettings: Sendable {
     (report.isJoining, report.isPartial, report.contents) = (known.isJoining, isPartial, contents)
     do {
       let occasion = Occasion(values: values, members: members, end: try await read().end)
-      if occasion == known.answered && known.response.refusals.values.allSatisfy(\.isFinal) { return }
+      let isDue = occasion != known.answered || !known.response.refusals.values.allSatisfy(\.isFinal)
+      state.withLock { $0.isReportDue = isDue }
+      guard isDue else { return }
       var response = Response()
       if let applier = known.applier {
         response = try await decide(on: report, applier)
