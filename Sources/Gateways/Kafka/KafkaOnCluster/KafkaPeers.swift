@@ -9,9 +9,11 @@ import Observability
 package import Runtime
 
 /// The Kafka ports of a cluster's nodes. Each node has the address of its port in its own configuration, which may change at a
-/// restart, so they exchange them regularly.
+/// restart, so they exchange them whenever they connect or open the port.
 package final class KafkaPeers: Sendable {
   private static let exchangeInterval = Duration.seconds(1)
+  /// A node that has restarted without a Kafka port says nothing, and its short absence may go unnoticed.
+  private static let repetitionInterval = Duration.seconds(30)
   private static let exchangeTimeout = Duration.seconds(5)
   /// A node stays a broker for this long after its connection has ended. librdkafka hangs for good if its transaction coordinator
   /// vanishes from the metadata while it uses it.
@@ -22,6 +24,8 @@ package final class KafkaPeers: Sendable {
     /// The address of a node stays while it is down.
     var addresses: [PeerID: HostPort] = [:]
     var lastConnected: [PeerID: MonotonicInstant] = [:]
+    /// The time of the last exchange with each node that has been connected ever since.
+    var exchanged: [PeerID: MonotonicInstant] = [:]
   }
 
   /// Both sides send their address as `host:port`, or nothing while their port is closed.
@@ -68,6 +72,11 @@ package final class KafkaPeers: Sendable {
       state.addresses[replicator.id] = advertised ?? Self.address(among: listening, host: host)
     }
     scope.onStop { _ in self.state.withLock { $0 = State() } }
+    scope.spawn {
+      for await status in replicator.statuses {
+        self.state.withLock { $0.exchanged = $0.exchanged.filter { status.connected.contains($0.key) } }
+      }
+    }
     scope.every(Self.exchangeInterval, "kafka-addresses", after: .zero) {
       let (status, now) = (replicator.status, self.time.monotonic)
       self.state.withLock { state in
@@ -80,6 +89,8 @@ package final class KafkaPeers: Sendable {
       await withDiscardingTaskGroup { group in
         for node in status.leadership.roster.nodes where !node.isWitness && status.connected.contains(node.id)
         {
+          let last = self.state.withLock { $0.exchanged[node.id] }
+          if let last, now.since(last) < Self.repetitionInterval { continue }
           group.addTask { await self.exchangeAddresses(with: node.id) }
         }
       }
@@ -100,6 +111,7 @@ package final class KafkaPeers: Sendable {
     do {
       let response = try await addresses.call(ownAddress, on: peer, within: Self.exchangeTimeout)
       try note(response, asAddressOf: peer)
+      if !response.isEmpty { state.withLock { $0.exchanged[peer] = time.monotonic } }
     } catch let error as CallError where error.kind == .refused {
       // Its Kafka port is off.
       state.withLock { $0.addresses[peer] = nil }
