@@ -16,7 +16,7 @@ package final class EtcdKeeper: Sendable {
   /// The time limit for removing a member. It leaves time for the response within
   /// `MembershipProtocol.timeout`.
   private static let dismissalTimeout = Duration.seconds(15)
-  private static let (looksAfterChange, looksSkipped) = (20, 5)
+  private static let (looksAfterChange, looksSkipped) = (20, 2)
 
   private let settings: EtcdServerSettings
   private let store: EtcdLeadershipStore
@@ -164,6 +164,9 @@ package final class EtcdKeeper: Sendable {
     let started = try await EtcdServer.start(settings, on: loop, logger: logger)
     server.withLock { $0 = started }
   }
+
+  /// True if neither the cluster nor etcd has changed for a while, so that `isLookDue` need be called only once a second.
+  package var isQuiet: Bool { looks.withLock { $0.quiet >= Self.looksAfterChange } }
 
   /// False if `followMembers` can be left out this time, because neither the cluster nor etcd has changed for a while.
   package func isLookDue(at status: ReplicationStatus) -> Bool {

@@ -49,9 +49,12 @@ package final class FitnessMonitor: Sendable {
 
   package func start(_ scope: FeatureScope, _ control: ClusterControl, on loop: EventLoop) throws {
     try limitRecords(control)
-    scope.every(SpaceBudget.interval, "space-limit", on: loop) { try self.limitRecords(control) }
+    let limit = scope.every(SpaceBudget.interval, "space-limit", on: loop, isIdle: self.haveAllSpace) {
+      try self.limitRecords(control)
+    }
     scope.every(Self.interval, "succession", on: loop) { [logger = scope.logger] in
       try await self.compare(control, logger)
+      if !self.haveAllSpace { limit.wake() }
     }
   }
 
@@ -73,6 +76,8 @@ package final class FitnessMonitor: Sendable {
   package var leaderTablesFailure: String? { state.withLock { $0.leaderTablesFailure } }
 
   private var isFull: Bool { space.withLock { $0.isFull } }
+
+  private var haveAllSpace: Bool { space.withLock { $0.isAmple } && state.withLock { $0.fullNodes.isEmpty } }
 
   private var tablesFailure: String? {
     let tables = context.health.component(tablesName).state

@@ -1,4 +1,5 @@
 package import Disk
+import Log
 package import Observability
 
 /// A budget that divides the last free space of a disk between the file `reserve` and the node.
@@ -32,6 +33,9 @@ package struct SpaceBudget: Equatable {
   /// True if the node has enough space to become leader. It turns false well before `isFull` turns true, so
   /// that nodes whose disks fill up together do not pass the leadership around.
   var sufficesToLead: Bool { left >= 3 * fullReserve }
+
+  /// True if writers cannot fill the disk between two common ticks.
+  package var isAmple: Bool { left >= TopicQuota.marginBytes }
 }
 
 extension SpaceBudget {

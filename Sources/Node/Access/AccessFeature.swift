@@ -161,10 +161,8 @@ package struct AccessFeature: NodeFeature {
     let directory = IdentityDirectory(
       path, into: rules.principals, time: scope.time, logger: scope.context.logger("files"))
     try directory.reload()
-    scope.every(Self.keyFilesInterval, "key-files") { [pool = scope.loops.pool] in
-      try await pool.perform(refusal: { FileError.notRun(.list, path: path, $0) }) { () throws(FileError) in
-        try directory.reload()
-      }
+    scope.every(Self.keyFilesInterval, "key-files") { [checks = scope.context.checks] in
+      try await checks.perform { try directory.reload() }
     }
   }
 }

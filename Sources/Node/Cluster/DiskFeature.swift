@@ -23,9 +23,11 @@ struct DiskFeature: NodeFeature {
       try ClusterDirectory(in: data).repair(
         keys: SharedKey.allCases, forgetting: isSealMoved ? .federation : nil, logger: logger)
     }
-    scope.every(SpaceBudget.interval, "reserve") {
+    scope.every(SpaceBudget.interval, "reserve", isIdle: budget.withLock { $0.isAmple }) {
       let wasFull = budget.withLock { $0.isFull }
-      let next = try await pool.perform { try SpaceBudget.adjustReserve(in: data, wasFull: wasFull, logger) }
+      let next = try await scope.context.checks.perform {
+        try SpaceBudget.adjustReserve(in: data, wasFull: wasFull, logger)
+      }
       budget.withLock { $0 = next }
     }
     scope.reportHealth {

@@ -111,7 +111,7 @@ struct EtcdReplication: ReplicationEngine {
     guard let etcd = membership.keeper else { return }
     let replicator = try control.replicator
     scope.every(Self.memberCheckInterval, "etcd-check", on: loop) { try await etcd.checkMember() }
-    scope.every(Self.membersInterval, "etcd-members", after: .zero, on: loop) {
+    scope.every(Self.membersInterval, "etcd-members", after: .zero, on: loop, isIdle: etcd.isQuiet) {
       guard etcd.isLookDue(at: replicator.status), let members = try await etcd.followMembers(),
         replicator.status.role == .leader
       else { return }

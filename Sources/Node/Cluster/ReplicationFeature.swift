@@ -99,7 +99,7 @@ package struct ReplicationFeature: NodeFeature {
       let last = replicator.status.leadership
       if hasLed && last.leader.node != own.id { await remember(last, on: loop, logger) }
     }
-    try fitness?.start(scope, control, on: loop)
+    try fitness?.start(scope, control, on: replicator.loop)
     try await replicator.start()
     if let secret = configuration.bootstrap.secret, !configuration.bootstrap.nodes.isEmpty, !own.isWitness {
       let server = try BootstrapPort(secret).open(
@@ -117,7 +117,7 @@ package struct ReplicationFeature: NodeFeature {
     }
     try engine.supervise(membership, control, on: loop, scope)
     if log != nil {
-      scope.every(Self.keysInterval, "shared-keys", on: loop) { try await control.followKeys() }
+      scope.every(Self.keysInterval, "shared-keys", on: replicator.loop) { try await control.followKeys() }
       scope.every(Self.progressInterval, "catch-up", on: loop) { [logger = scope.logger] in
         let status = replicator.status
         guard !status.hasCaughtUp, let report = await control.report(of: status.leadership.leader.node),
@@ -127,8 +127,8 @@ package struct ReplicationFeature: NodeFeature {
       }
     }
     // Open files still take writes, so the node would go on counting as a copy, or lead a cluster that can do nothing.
-    scope.every(.seconds(1), "data-directory", on: loop) {
-      try await loop.pool.perform { restart.endIfDeleted() }
+    scope.every(.seconds(1), "data-directory") {
+      try await scope.context.checks.perform { restart.endIfDeleted() }
     }
     scope.reportHealth { Self.health(replicator.status, membership) }
     scope.logger.info(
@@ -176,8 +176,8 @@ package struct ReplicationFeature: NodeFeature {
         }
       }
     case .directory(let tables):
-      scope.every(FitnessMonitor.interval, "table-space", after: .zero, on: loop) {
-        try await loop.pool.perform { try fitness.measureSpace(at: tables) }
+      scope.every(FitnessMonitor.interval, "table-space", after: .zero) {
+        try await scope.context.checks.perform { try fitness.measureSpace(at: tables) }
       }
     }
     return fitness

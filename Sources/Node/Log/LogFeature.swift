@@ -92,11 +92,13 @@ package struct LogFeature: NodeFeature {
         "import is not finished", ["topic": .string(found.topic.text), "hint": .string(found.remedy)])
     }
     try await scope.whenLeading { try await log.restoreCompleteTopics() }
-    let enforceQuota: @Sendable () async throws -> Void = { [reserved, pool = scope.loops.pool] in
-      try await pool.perform { try log.enforceQuota(exempt: reserved) }
+    let hasAmpleSpace = LockedValue(false)
+    let enforceQuota: @Sendable () async throws -> Void = { [reserved, checks = scope.context.checks] in
+      let isAmple = try await checks.perform { try log.enforceQuota(exempt: reserved) }
+      hasAmpleSpace.withLock { $0 = isAmple }
     }
     try await enforceQuota()
-    scope.every(TopicQuota.interval, "topic-quota", enforceQuota)
+    scope.every(TopicQuota.interval, "topic-quota", isIdle: hasAmpleSpace.withLock { $0 }, enforceQuota)
     try await recordMoments(of: log, scope)
     if scrub.rate > 0 {
       let control = ScrubControl(bytesPerSecond: scrub.rate, time: scope.time)
@@ -122,7 +124,7 @@ package struct LogFeature: NodeFeature {
         scope.logger.warning("recording a moment failed", ["cause": .error(error)])
       }
     }
-    scope.run {
+    scope.monitor {
       await PeriodicJob("log-moments", every: EventLog.momentInterval, time: scope.time).run(
         logger: scope.logger
       ) {

@@ -46,7 +46,8 @@ package struct ClusterBlobStore: BlobStore {
         return response
       }
     }
-    scope.every(.milliseconds(500), "sync-unmoved-blobs") { [self] in
+    let isIdle = { @Sendable [unmoved] in unmoved.withLock { $0 != nil } || !scope.features.isLeading }
+    scope.every(.milliseconds(500), "sync-unmoved-blobs", isIdle: isIdle()) { [self] in
       if nodesWithUnmovedBlobs == nil && files.started() != nil {
         _ = try await findNodesWithUnmovedBlobs()
       }

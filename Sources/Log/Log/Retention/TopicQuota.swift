@@ -14,6 +14,8 @@ public struct TopicQuota: Equatable, Sendable {
   private static let grantedBytes = 16 << 20
   private static let freeDivisor = (single: 9, total: 19)
   public static let interval = Duration.milliseconds(250)
+  /// More space than writers can fill between two common ticks. A disk with this much to spare is measured only on those.
+  public static let marginBytes = 8 << 30
 
   /// The topics that have used up their own quota.
   private(set) var fullTopics: Set<TopicName> = []
@@ -69,20 +71,27 @@ extension EventLog {
   public var quota: TopicQuota { shared.quota.state.withLock { $0.quota } }
 
   /// Measures the topics and their disk, and refuses or admits records accordingly until the next call. It blocks.
-  public func enforceQuota(exempt: ReservedNames) throws {
+  ///
+  /// - Returns: true if the disk has `TopicQuota.marginBytes` to spare before any topic could be refused.
+  @discardableResult
+  public func enforceQuota(exempt: ReservedNames) throws -> Bool {
     let (space, old) = (try shared.files.space(at: path), quota)
     let free = Int(clamping: space.availableBytes)
-    guard
-      old.refusal != nil
-        || TopicQuota.isInReach(usedBytes: Int(clamping: space.totalBytes) - free, freeBytes: free)
-    else { return }
+    let used = Int(clamping: space.totalBytes) - free
+    guard old.refusal != nil || TopicQuota.isInReach(usedBytes: used, freeBytes: free) else {
+      return !TopicQuota.isInReach(usedBytes: used, freeBytes: free - TopicQuota.marginBytes)
+    }
     var (sizes, new) = ([TopicName: Int](), old)
     for partition in partitions { sizes[partition.id.topic, default: 0] += partition.storedBytes }
     new.update(sizes: sizes.filter { !exempt.isSystem($0.key) }, freeBytes: free)
-    if new == old { return }
+    if new == old { return false }
     shared.quota.state.withLock { $0 = (new, exempt) }
     shared.quota.refusesAny.store(new.refusal != nil, ordering: .relaxed)
-    guard let refusal = new.refusal else { return shared.logger.info("topics are within their quota again") }
-    shared.logger.warning("topic quota reached", ["detail": .string(refusal)])
+    if let refusal = new.refusal {
+      shared.logger.warning("topic quota reached", ["detail": .string(refusal)])
+    } else {
+      shared.logger.info("topics are within their quota again")
+    }
+    return false
   }
 }
