@@ -10,7 +10,7 @@ PROGRAMS = .build/$(if $(filter 1,$(RELEASE)),release,quick)
 TEST = scripts/setup build test && .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)") $(if $(SEED),--seed $(SEED))
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster varve optimized volume install uninstall docs release test test-all test-long soak crash-test test-sanitize lint format fuzz bench bench-all bench-backup bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
+.PHONY: help run cluster varve optimized volume install uninstall docs release test test-all test-long soak crash-test test-sanitize ci-cache lint format fuzz bench bench-all bench-backup bench-canal bench-catalogue bench-cluster bench-console bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-tables bench-volume build-times console-pictures coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
@@ -71,6 +71,9 @@ crash-test: ## test the log and the projection engine with thousands of simulate
 test-sanitize: ## run the Swift tests and some system tests under AddressSanitizer, then ThreadSanitizer
 	@$(TEST) --sanitize address $(or $(PART),Swift admin sync volume)
 	@$(TEST) --sanitize thread $(or $(PART),Swift admin sync volume)
+
+ci-cache: ## fill the cache of .ci/run: install and compile all that it needs, and run no test
+	@.ci/in-cache sh -c 'scripts/setup lint && VARVE_TARGETS=protoc-gen-varve scripts/build && /usr/bin/python3 Tests/run.py --all --build'
 
 lint: ## check formatting, source rules, scripts and generated code
 	@scripts/setup build lint

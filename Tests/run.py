@@ -265,6 +265,8 @@ def plan(selection, options):
     tests = builder("build tests", others, "--build-tests", "--disable-xctest", after=program) if others else None
 
     jobs = [job for job in (program, tests) if job]
+    if options.build:
+        return jobs
     for path in selection.files:
         for suffix, arguments in variants(path, selection.length).items():
             command = [".venv/bin/pytest", path, "--durations=5", f"--seed={options.seed}", "-k", options.only, *arguments]
@@ -394,6 +396,7 @@ def main():
     parser.add_argument("--long", action="store_true", help="run all tests with more rounds and releases, and a new seed")
     parser.add_argument("--seed", type=int, help="the seed of the random choices")
     parser.add_argument("--install", action="store_true", help="only install what these tests need")
+    parser.add_argument("--build", action="store_true", help="only install and compile what these tests need")
     parser.add_argument("--only", default="", help="run only the tests of a part whose names contain this word")
     parser.add_argument("--sanitize", choices=["address", "thread"], help="use a build with this sanitizer")
     options = parser.parse_args()
@@ -415,6 +418,8 @@ def main():
     print(f"The logs are in {LOGS}. SEED={options.seed} repeats the random choices.", flush=True)
     began = time.monotonic()
     run(jobs)
+    if options.build:
+        sys.exit(any(job.outcome != "passed" for job in jobs))
     has_passed = summarize(jobs, time.monotonic() - began, is_filtered=bool(options.only))
     if selection.length == "basic":
         print(WHAT_ALL_ADDS)

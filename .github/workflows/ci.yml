@@ -28,12 +28,23 @@ jobs:
       - name: Prepare the container
         run: &prepare |
           apt-get update -qq
-          apt-get install -y -qq --no-install-recommends make
+          apt-get install -y -qq --no-install-recommends make zstd
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      # .ci/run compares the cache with the sources, so the newest cache of any commit will do.
+      - uses: actions/cache/restore@v4
+        with:
+          path: /var/cache/varve-ci
+          key: ci-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: ci-
       - run: .ci/run
+      - uses: actions/cache/save@v4
+        if: ${{ !cancelled() && github.ref_name == github.event.repository.default_branch }}
+        with:
+          path: /var/cache/varve-ci
+          key: ci-${{ github.run_id }}-${{ github.run_attempt }}
       - uses: actions/upload-artifact@v4
         if: failure()
-        with: {name: test-logs, path: .build/test-logs, include-hidden-files: true}
+        with: {name: test-logs, path: /var/cache/varve-ci/varve/.build/test-logs, include-hidden-files: true}
 
   # The program is built again, because that of .ci/run has no debug information for the package of symbols.
   build:
