@@ -49,7 +49,7 @@ release: docs $(if $(BUILT_PROGRAMS),,optimized) ## make the packages and other 
 	@rm -rf dist
 	@scripts/package $(or $(BUILT_PROGRAMS),.build/release)/varve site dist
 
-test: ## run the basic tests; PART=LogTests or PART=kafka runs all tests of a folder, and ONLY=word some of them
+test: ## run the basic tests; PART=EventLogTests or PART=kafka runs all tests of a folder, and ONLY=word some of them
 	@$(TEST) $(PART)
 
 test-all test-long soak: export override RELEASE := 1

@@ -26,7 +26,7 @@ let staticLinking = isSanitized ? [] : ["-static-stdlib", "-Xlinker", "--no-expo
 
 /// The test targets of `make test` and of a plain `swift test`: the rules of the log, replication, the engine and each domain.
 let basicTests = [
-  "AccessTests", "BangumiTests", "CaptureTests", "TopologyTests", "DeclarationsTests", "LogTests",
+  "AccessTests", "BangumiTests", "CaptureTests", "TopologyTests", "DeclarationsTests", "EventLogTests",
   "NamespaceTests", "ProjectionsTests", "ReplicationRulesTests", "SyncTests", "VolumesTests",
 ]
 
@@ -47,7 +47,7 @@ let testable: Set = [
   "Bangumi", "BangumiGateway", "BangumiWorkers", "CBOR", "Chunks", "ClusterCalls", "Commands", "Crypto",
   "Database",
   "DeclaredProjections", "FileService", "FilesHTTP", "FilesOnCluster", "GRPC", "HTTPClient", "Images", "JSON",
-  "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P", "Lifecycle", "Log", "log-crash-probe", "Membership",
+  "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P", "Features", "EventLog", "log-crash-probe", "Membership",
   "Mount", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Operations", "Projections",
   "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "SyncOnCluster", "TLS", "Topology",
@@ -193,9 +193,9 @@ let platform: [Target] = [
 
 let log: [Target] = [
   library(
-    "Log/Log", .speed, on: "CLz4", "Crypto", "CSnappy", "CZlib", "CZstd", "Disk", "Observability", "Protobuf"),
-  library("Log/LogReplication", .size, on: "LibP2P", "Log"),
-  library("Log/KafkaClient", .size, on: "CRdkafka", "Log"),
+    "Log/EventLog", .speed, on: "CLz4", "Crypto", "CSnappy", "CZlib", "CZstd", "Disk", "Observability", "Protobuf"),
+  library("Log/LogReplication", .size, on: "LibP2P", "EventLog"),
+  library("Log/KafkaClient", .size, on: "CRdkafka", "EventLog"),
   library("Log/KafkaLog", .size, on: "KafkaClient", "LogReplication"),
   library("Log/KafkaBridge", .size, on: "KafkaClient"),
 ]
@@ -203,8 +203,8 @@ let log: [Target] = [
 let cluster: [Target] = [
   library("Cluster/ClusterCalls", .speed, on: "CBOR", "LogReplication"),
   // Every request reads the clock of this module.
-  library("Cluster/Lifecycle", .size, on: "ClusterCalls", "CommandLine"),
-  library("Cluster/Membership", .off, on: "Configuration", "Etcd", "KafkaLog", "Lifecycle"),
+  library("Cluster/Features", .size, on: "ClusterCalls", "CommandLine"),
+  library("Cluster/Membership", .off, on: "Configuration", "Etcd", "KafkaLog", "Features"),
 ]
 
 let dataPlane: [Target] = [
@@ -215,10 +215,10 @@ let dataPlane: [Target] = [
 
 let projections: [Target] = [
   library("Projections/Engine/Database", .speed, on: "CPostgres", "Crypto", "CSQLite", "Runtime"),
-  library("Projections/Engine/Projections", .speed, on: "Database", "Log"),
-  library("Projections/Engine/EventFields", .speed, on: "Database", "Log"),
+  library("Projections/Engine/Projections", .speed, on: "Database", "EventLog"),
+  library("Projections/Engine/EventFields", .speed, on: "Database", "EventLog"),
   library("Projections/Engine/Publishing", .size, on: "CBOR", "EventFields", "Projections"),
-  library("Projections/Engine/NodeTables", .size, on: "Lifecycle", "Projections"),
+  library("Projections/Engine/NodeTables", .size, on: "Features", "Projections"),
   library("Projections/Domains/Capture", .speed, on: "CBOR", "Projections"),
   library("Projections/Domains/Bangumi", .size, on: "Capture", "CUtf8proc"),
   library("Projections/Domains/Access", .off, on: "Projections"),
@@ -232,10 +232,10 @@ let projections: [Target] = [
 ]
 
 let services: [Target] = [
-  library("Services/Backup", .size, on: "CommandLine", "CXXHash", "Log", "Needles", "S3"),
+  library("Services/Backup", .size, on: "CommandLine", "CXXHash", "EventLog", "Needles", "S3"),
   library("Services/AccessService", .off, on: "Access", "ClusterSettings", "Identity", "NodeTables"),
-  library("Services/ClusterSettings", .off, on: "DeclaredProjections", "Lifecycle"),
-  library("Services/Damage", .size, on: "Lifecycle"),
+  library("Services/ClusterSettings", .off, on: "DeclaredProjections", "Features"),
+  library("Services/Damage", .size, on: "Features"),
   library("Services/FileInterface", .speed, on: "Namespace", "Topology"),
   library("Services/FileService", .speed, on: "Chunks", "Damage", "FileInterface"),
   library("Services/FilesOnCluster", .size, on: "FileService", "Membership"),
@@ -246,11 +246,11 @@ let services: [Target] = [
 ]
 
 let gateways: [Target] = [
-  library("Gateways/Admin/AdminGateway", .size, on: "CommandLine", "HTTPClient", "HTTPServer", "Log"),
-  library("Gateways/Log/LogProtocol", .size, on: "GRPC", "Log"),
+  library("Gateways/Admin/AdminGateway", .size, on: "CommandLine", "HTTPClient", "HTTPServer", "EventLog"),
+  library("Gateways/Log/LogProtocol", .size, on: "GRPC", "EventLog"),
   library("Gateways/Log/LogGateway", .size, on: "ClusterCalls", "LogProtocol"),
   library("Gateways/Kafka/KafkaProtocol", .speed, on: "Core"),
-  library("Gateways/Kafka/KafkaGateway", .speed, on: "CPcre2", "Identity", "KafkaProtocol", "Log"),
+  library("Gateways/Kafka/KafkaGateway", .speed, on: "CPcre2", "Identity", "KafkaProtocol", "EventLog"),
   library("Gateways/Kafka/KafkaOnCluster", .off, on: "AccessService", "KafkaGateway"),
   library("Gateways/Bangumi/BangumiGateway", .size, on: "BangumiStore", "BangumiWorkers", "GRPC"),
   library("Gateways/Volume/VolumeProtocol", .size, on: "GRPC"),
@@ -266,20 +266,20 @@ let gateways: [Target] = [
   library("Gateways/Sync/SyncGateway", .speed, on: "Identity", "S3", "SyncProtocol", "WebSocket"),
   library("Gateways/Sync/SyncOnCluster", .off, on: "FilesOnCluster", "SyncGateway"),
   library("Gateways/Tables/TablesGateway", .speed, on: "HTTPServer", "Publishing", "SQLSubset"),
-  library("Gateways/Relay/RelayGateway", .size, on: "HTTPServer", "Lifecycle", "Projections"),
+  library("Gateways/Relay/RelayGateway", .size, on: "HTTPServer", "Features", "Projections"),
 ]
 
 let node: [Target] = [
   library(
-    "Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "FilesClient", "FilesGateway", "FilesHTTP",
+    "Program/Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "FilesClient", "FilesGateway", "FilesHTTP",
     "KafkaBridge", "KafkaOnCluster", "LogGateway", "Mount", "MySQLCapture", "RelayGateway", "SyncOnCluster",
     "TablesGateway", "Volumes")
 ]
 
-let admin: [Target] = [
-  library("Admin/Operations", .off, on: "CMalloc", "Node", "RecordStreams", "VolumeGateway"),
-  .target(name: "WebConsoleAssets", path: "Sources/Admin/WebConsoleAssets", exclude: ["Files"]),
-  library("Admin/WebConsole", .off, on: "Operations", "WebConsoleAssets"),
+let operations: [Target] = [
+  library("Program/Operations", .off, on: "CMalloc", "Node", "RecordStreams", "VolumeGateway"),
+  .target(name: "WebConsoleAssets", path: "Sources/Program/WebConsoleAssets", exclude: ["Files"]),
+  library("Program/WebConsole", .off, on: "Operations", "WebConsoleAssets"),
 ]
 
 let programs: [Target] = [
@@ -321,7 +321,7 @@ let suites: [Target] = [
   tests("Log/KafkaBridgeTests", on: "KafkaBridge", "TestKit"),
   tests("Log/KafkaLogTests", on: "KafkaLog", "TestKit"),
   tests("Log/LogReplicationTests", on: "LogReplication", "SimulatedDisk"),
-  tests("Log/LogTests", on: "log-crash-probe", "SimulatedDisk"),
+  tests("Log/EventLogTests", on: "log-crash-probe", "SimulatedDisk"),
   tests("Log/ReplicationRulesTests", on: "LogReplication", "TestKit"),
   tests("Platform/CBORTests", on: "CBORTestKit", "TestKit"),
   tests("Platform/CommandLineTests", on: "CommandLine", "TestKit"),
@@ -371,7 +371,7 @@ let suites: [Target] = [
   tests("Services/ClusterSettingsTests", on: "ClusterSettings"),
   tests("Services/FileServiceTests", on: "DomainTestKit", "FileService", "FilesTestKit", "SimulatedDisk"),
   tests("Services/MySQLCaptureTests", on: "MySQLCapture", "TestKit"),
-  support("TestKit", .size, on: "Log"),
+  support("TestKit", .size, on: "EventLog"),
   support("EchoService", .speed, on: "GRPC"),
   support("AccountsDomain", .off, on: "Projections", "TestKit"),
   support("BucketTestKit", .off, on: "S3", "TestKit"),
@@ -380,7 +380,7 @@ let suites: [Target] = [
   support("SimulatedDisk", .size, on: "TestKit"),
   support("FilesTestKit", .speed, on: "FileInterface", "TestKit"),
   support("IdleClients", .speed, on: "TestKit", "TLS"),
-  support("KafkaTestKit", .off, on: "KafkaProtocol", "Log"),
+  support("KafkaTestKit", .off, on: "KafkaProtocol", "EventLog"),
   support("TokenTestKit", .speed, on: "SyncGateway"),
   // Processes that tests start, signal and kill.
   probe("crypto-release-check", "CryptoReleaseCheck", .speed, on: "Crypto"),
@@ -396,7 +396,7 @@ let suites: [Target] = [
 ]
 
 let layers = platform + log + cluster + dataPlane + projections + services + gateways + node
-let allTargets = systemLibraries + layers + admin + programs + suites
+let allTargets = systemLibraries + layers + operations + programs + suites
 
 /// The libraries that the package in Benchmarks/ builds on.
 let libraries = layers.map(\.name) + ["EchoService", "IdleClients", "TestKit", "TokenTestKit"]

@@ -39,7 +39,7 @@ let package = Package(
       peers: ["CErasurePeer"]),
     benchmark("bench-file-io", of: ["Disk"]),
     benchmark(
-      "bench-log", of: ["CommandLine", "Core", "Disk", "Log", "Observability", "Runtime"],
+      "bench-log", of: ["CommandLine", "Core", "Disk", "EventLog", "Observability", "Runtime"],
       peers: ["CLogPeer"]),
     benchmark(
       "bench-net",
@@ -51,7 +51,7 @@ let package = Package(
     benchmark(
       "bench-projections",
       of: [
-        "CommandLine", "Core", "Database", "Disk", "Log", "Observability", "Projections", "Protobuf",
+        "CommandLine", "Core", "Database", "Disk", "EventLog", "Observability", "Projections", "Protobuf",
         "Runtime", "Sync", "TestKit",
       ],
       peers: ["CProjectionPeer"]),

@@ -390,7 +390,7 @@ def duration(seconds):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument(
-        "parts", nargs="*", help="folders in Tests or below (System, LogTests, kafka), kafka/test_clients, or Swift"
+        "parts", nargs="*", help="folders in Tests or below (System, EventLogTests, kafka), kafka/test_clients, or Swift"
     )
     parser.add_argument("--all", action="store_true", help="run all tests, and not only the basic ones")
     parser.add_argument("--long", action="store_true", help="run all tests with more rounds and releases, and a new seed")

@@ -22,7 +22,7 @@ jobs:
       - name: Compare the tag with the version
         if: startsWith(github.ref, 'refs/tags/v')
         run: |
-          version=$(sed -n 's/.* let text = "\(.*\)"/\1/p' Sources/Cluster/Lifecycle/VarveVersion.swift)
+          version=$(sed -n 's/.* let text = "\(.*\)"/\1/p' Sources/Cluster/Features/VarveVersion.swift)
           [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "::error::the tag must be v$version"; exit 1; }
           grep -qxF "## $version" CHANGELOG.md || { echo "::error::CHANGELOG.md has no section $version"; exit 1; }
       - name: Prepare the container

@@ -1,8 +1,8 @@
 import CLogPeer
 import CommandLine
 import Disk
+import EventLog
 import Glibc
-import Log
 import Measure
 
 /// Measures appends without a sync, in CPU time of the whole process, including the writer.

@@ -1,8 +1,8 @@
 import CLogPeer
 import CommandLine
 import Disk
+import EventLog
 import Glibc
-import Log
 import Measure
 
 /// Measures durable appends of 1 KiB with 1, 8 and 64 producers.

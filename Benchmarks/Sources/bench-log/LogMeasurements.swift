@@ -1,6 +1,6 @@
 import CLogPeer
 import Disk
-import Log
+import EventLog
 import Measure
 import Runtime
 

@@ -1,8 +1,8 @@
 import CLogPeer
 import CommandLine
 import Disk
+import EventLog
 import Glibc
-import Log
 import Measure
 
 /// Measures the latency from a durable append to an idle subscriber at a low rate, compared with a C thread that

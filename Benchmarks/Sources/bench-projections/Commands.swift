@@ -3,7 +3,7 @@ import CommandLine
 import Core
 import Database
 import Disk
-import Log
+import EventLog
 import Measure
 import Projections
 import Runtime

@@ -2,7 +2,7 @@ import CProjectionPeer
 import Core
 import Database
 import Disk
-import Log
+import EventLog
 import Observability
 import Projections
 import Protobuf

@@ -1,7 +1,7 @@
 import CommandLine
 import Database
 import Disk
-import Log
+import EventLog
 import Measure
 import Projections
 import Runtime

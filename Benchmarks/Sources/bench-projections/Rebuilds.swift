@@ -2,8 +2,8 @@ import CProjectionPeer
 import CommandLine
 import Database
 import Disk
+import EventLog
 import Glibc
-import Log
 import Measure
 import Projections
 import Runtime

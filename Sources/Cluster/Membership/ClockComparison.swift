@@ -1,6 +1,6 @@
 import CommandLine
+package import Features
 package import LibP2P
-package import Lifecycle
 package import LogReplication
 import Observability
 import Runtime

@@ -3,9 +3,9 @@ import CommandLine
 package import Core
 import Crypto
 import Disk
+package import EventLog
+package import Features
 package import LibP2P
-package import Lifecycle
-package import Log
 package import LogReplication
 import Observability
 package import Protobuf

@@ -3,9 +3,9 @@ import Core
 package import Crypto
 package import Disk
 import Etcd
+import EventLog
 package import KafkaLog
 import LibP2P
-import Log
 package import LogReplication
 package import Observability
 import Protobuf

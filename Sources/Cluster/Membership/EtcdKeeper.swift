@@ -2,7 +2,7 @@ import CommandLine
 import Core
 package import Disk
 package import Etcd
-import Lifecycle
+import Features
 package import LogReplication
 package import Observability
 package import Runtime

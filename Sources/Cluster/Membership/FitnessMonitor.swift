@@ -1,7 +1,7 @@
 package import Disk
+package import EventLog
+package import Features
 import LibP2P
-package import Lifecycle
-package import Log
 import LogReplication
 import Observability
 package import Runtime

@@ -1,8 +1,8 @@
 import Core
 import Crypto
 package import Disk
+import Features
 import Glibc
-import Lifecycle
 package import Observability
 
 /// A node's directory in the machine's memory. It outlasts the process but not a reboot, and does not go back in time with the disk.

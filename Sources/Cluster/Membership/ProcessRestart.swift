@@ -1,9 +1,9 @@
 import CommandLine
 import Disk
 package import Etcd
+package import Features
 import Glibc
 package import LibP2P
-package import Lifecycle
 import Observability
 import Runtime
 

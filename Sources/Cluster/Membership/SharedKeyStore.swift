@@ -2,7 +2,7 @@ import CommandLine
 import Core
 import Crypto
 package import Disk
-import Lifecycle
+import Features
 import Observability
 import Protobuf
 package import Runtime

@@ -1,5 +1,5 @@
 package import Disk
-import Log
+import EventLog
 package import Observability
 
 /// A budget that divides the last free space of a disk between the file `reserve` and the node.

@@ -1,5 +1,5 @@
+public import EventLog
 public import KafkaClient
-public import Log
 
 /// The reason why a bridge does not copy a partition.
 public enum BridgeError: Error, Equatable, Sendable {

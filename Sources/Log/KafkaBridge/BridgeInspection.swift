@@ -1,6 +1,6 @@
 import Core
+public import EventLog
 import KafkaClient
-public import Log
 import Runtime
 
 /// Access to the positions of a bridge from outside the node that runs it.

@@ -1,6 +1,6 @@
 public import Core
+public import EventLog
 import JSON
-public import Log
 
 /// Topics and headers that bridges write.
 public enum BridgeNames {

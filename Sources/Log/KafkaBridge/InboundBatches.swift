@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 
 /// A batcher that divides the records of a source partition into batches for the local log.
 ///

@@ -1,5 +1,5 @@
+import EventLog
 import KafkaClient
-import Log
 import Runtime
 
 /// A copier that appends the records of a source partition to the local partition with the same number.

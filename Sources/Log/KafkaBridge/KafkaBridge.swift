@@ -1,6 +1,6 @@
 import Core
+public import EventLog
 public import KafkaClient
-public import Log
 public import Observability
 public import Runtime
 

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 
 /// The positions of bridges from Kafka, in the local log.
 ///

@@ -1,7 +1,7 @@
 import Core
+import EventLog
 import JSON
 import KafkaClient
-import Log
 
 /// A source offset and a target offset: the records from the source offset on are copied to the target offset
 /// or later offsets. A consumer that moves continues at the target offset of the last pair before its

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaClient
-import Log
 
 /// A converter of the records of a local partition into messages for a Kafka cluster.
 struct OutboundConversion: Sendable {

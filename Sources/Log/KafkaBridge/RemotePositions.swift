@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaClient
-import Log
 import Runtime
 
 /// The positions that are stored in a Kafka cluster.

@@ -1,5 +1,5 @@
 public import Core
-public import Log
+public import EventLog
 import Runtime
 
 /// A partition whose records become CloudEvents in binary mode when they go to a Kafka cluster.

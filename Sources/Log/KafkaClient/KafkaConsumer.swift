@@ -1,5 +1,5 @@
 import CRdkafka
-public import Log
+public import EventLog
 import Runtime
 
 /// A position in a partition of a Kafka cluster.

@@ -1,4 +1,4 @@
-public import Log
+public import EventLog
 import Runtime
 
 /// The committed records in topics of a Kafka cluster, for a `Consumer` that is a member of a group. The cluster stores the positions.

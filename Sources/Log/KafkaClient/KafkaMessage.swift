@@ -1,6 +1,6 @@
 import CRdkafka
 import Core
-public import Log
+public import EventLog
 
 /// A record to be sent to a Kafka cluster.
 public struct KafkaMessage: Sendable {

@@ -1,7 +1,7 @@
 import CRdkafka
 import Core
+public import EventLog
 import Glibc
-public import Log
 import Runtime
 
 /// A reader that returns the committed records of one topic as batches with Kafka's offsets. Each partition

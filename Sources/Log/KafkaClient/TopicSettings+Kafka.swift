@@ -1,4 +1,4 @@
-public import Log
+public import EventLog
 import Runtime
 
 /// Settings of a topic in a Kafka cluster: cleanup, retention and maximum sizes. Replication, placement and storage are each

@@ -1,6 +1,6 @@
 import Core
+package import EventLog
 import KafkaClient
-package import Log
 import Runtime
 
 /// An external topic in a Kafka cluster. It has no client before its first use.

@@ -1,4 +1,4 @@
-import Log
+import EventLog
 
 extension Partition {
   /// Sets the partition's first offset to Kafka's first offset, whatever the disk has. A leader deletes in

@@ -1,7 +1,7 @@
 import Core
+package import EventLog
 import KafkaClient
 import LibP2P
-package import Log
 import LogReplication
 package import Observability
 package import Runtime

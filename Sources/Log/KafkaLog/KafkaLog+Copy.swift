@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaClient
-import Log
 import LogReplication
 import Runtime
 

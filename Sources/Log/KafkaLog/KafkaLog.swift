@@ -1,7 +1,7 @@
 package import Core
+package import EventLog
 public import KafkaClient
 package import LibP2P
-package import Log
 import LogReplication
 import Runtime
 

@@ -1,8 +1,8 @@
 public import Core
 import Crypto
+public import EventLog
 import KafkaClient
 public import LibP2P
-public import Log
 public import LogReplication
 public import Observability
 import Protobuf

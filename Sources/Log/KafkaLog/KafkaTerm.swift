@@ -1,7 +1,7 @@
 import Core
+import EventLog
 import KafkaClient
 import LibP2P
-import Log
 import LogReplication
 import Observability
 import Runtime

@@ -1,6 +1,6 @@
 import Core
+package import EventLog
 import KafkaClient
-package import Log
 import LogReplication
 import Observability
 import Runtime

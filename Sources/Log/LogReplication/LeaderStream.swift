@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import LibP2P
-import Log
 import Observability
 import Protobuf
 import Runtime

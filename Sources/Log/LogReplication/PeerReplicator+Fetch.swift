@@ -1,6 +1,6 @@
 import Core
+public import EventLog
 import LibP2P
-public import Log
 import Observability
 import Protobuf
 import Runtime

@@ -1,6 +1,6 @@
 public import Core
+import EventLog
 import LibP2P
-import Log
 import Observability
 import Protobuf
 import Runtime

@@ -1,7 +1,7 @@
 import Core
 import Crypto
+public import EventLog
 public import LibP2P
-public import Log
 public import Observability
 import Protobuf
 public import Runtime

@@ -1,7 +1,7 @@
 public import Core
 public import Crypto
+package import EventLog
 public import LibP2P
-package import Log
 package import Observability
 public import Runtime
 

@@ -1,7 +1,7 @@
 import CommandLine
 import Core
 import Disk
-import Lifecycle
+import Features
 import Node
 
 /// The text that `varve serve` prints when the node is ready: its addresses, and commands to try.

@@ -1,7 +1,7 @@
 import CommandLine
 import Disk
+import Features
 import Glibc
-import Lifecycle
 import Membership
 import Node
 import Observability

@@ -1,7 +1,7 @@
 import CommandLine
 import Configuration
+import Features
 import Glibc
-import Lifecycle
 import Node
 import Observability
 package import Operations

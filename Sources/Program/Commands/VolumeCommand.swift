@@ -1,7 +1,7 @@
 import CommandLine
 import Core
 import Disk
-import Lifecycle
+import Features
 import Node
 import Observability
 import Runtime

@@ -2,10 +2,10 @@ import AdminGateway
 import CommandLine
 import Core
 import Disk
+import Features
 import HTTP
 import HTTPClient
 import JSON
-import Lifecycle
 import Node
 import Observability
 import Operations

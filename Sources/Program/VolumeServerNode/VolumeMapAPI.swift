@@ -2,8 +2,8 @@ import AdminGateway
 import CommandLine
 import Core
 import Disk
-import Lifecycle
-import Log
+import EventLog
+import Features
 import Node
 import Observability
 import Operations

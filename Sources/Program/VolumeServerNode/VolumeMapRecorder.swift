@@ -1,6 +1,6 @@
 import AdminGateway
 import Core
-import Lifecycle
+import Features
 import Observability
 import Runtime
 import VolumeGateway

@@ -1,8 +1,8 @@
 import Backup
 package import Disk
+import Features
 import Glibc
 import HTTP
-import Lifecycle
 import Needles
 import Node
 import Observability

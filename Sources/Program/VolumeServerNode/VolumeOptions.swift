@@ -1,6 +1,6 @@
 import CommandLine
 package import Disk
-import Lifecycle
+import Features
 package import Needles
 package import Runtime
 package import VolumeGateway

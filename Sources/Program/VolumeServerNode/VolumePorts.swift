@@ -1,8 +1,8 @@
+import Features
 import GRPC
 import HTTP
 import HTTPClient
 import HTTPServer
-import Lifecycle
 import Node
 import Observability
 import Operations

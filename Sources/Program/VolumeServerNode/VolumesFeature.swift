@@ -1,5 +1,5 @@
 import Disk
-import Lifecycle
+import Features
 import Needles
 import Node
 import Observability

@@ -4,9 +4,9 @@ package import Core
 import Crypto
 import Database
 package import Disk
+package import EventLog
+package import Features
 package import Identity
-package import Lifecycle
-package import Log
 import LogReplication
 package import NodeTables
 package import Observability

@@ -2,8 +2,8 @@ import Access
 import ClusterSettings
 import Core
 import Crypto
-package import Lifecycle
-package import Log
+package import EventLog
+package import Features
 package import Observability
 import Runtime
 

@@ -1,7 +1,7 @@
 import CommandLine
 import Core
 package import Disk
-package import Log
+package import EventLog
 import Runtime
 
 extension BackupWriter {

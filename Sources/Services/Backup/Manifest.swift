@@ -1,6 +1,6 @@
 import CXXHash
 package import Core
-package import Log
+package import EventLog
 package import Runtime
 
 /// The name of a backup, such as `2026-03-01T12-00-00.000Z`. It is later than all before it, even if `Manifest.time` is not.

@@ -1,6 +1,6 @@
 import CommandLine
 import Core
-package import Log
+package import EventLog
 
 /// The cut at which a restore to a moment ends all partitions.
 package struct RestoreMoment: Sendable {

@@ -1,7 +1,7 @@
 public import Capture
 import Core
+public import EventLog
 public import KafkaClient
-public import Log
 
 /// Sends the messages of transactions that MySQL has committed.
 public protocol MessageSender: Sendable {

@@ -1,4 +1,4 @@
-import Log
+import EventLog
 
 /// A worker of Bangumi.
 public protocol BangumiWorker: Sendable {

@@ -1,8 +1,8 @@
 import Bangumi
 public import Capture
 import Core
+public import EventLog
 public import KafkaClient
-public import Log
 public import MySQL
 public import Observability
 public import Redis

@@ -1,8 +1,8 @@
 import Bangumi
 import Capture
 import Core
+import EventLog
 import JSON
-import Log
 import Projections
 import Protobuf
 

@@ -1,7 +1,7 @@
 public import Bangumi
 import Core
+public import EventLog
 public import KafkaClient
-public import Log
 public import Observability
 public import Projections
 public import Runtime

@@ -4,7 +4,7 @@ import Declarations
 package import DeclaredProjections
 package import Disk
 package import EventFields
-package import Lifecycle
+package import Features
 import Observability
 import Projections
 import Runtime

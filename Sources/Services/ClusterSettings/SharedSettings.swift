@@ -1,8 +1,8 @@
 import ClusterCalls
 import Core
+package import EventLog
+package import Features
 import LibP2P
-package import Lifecycle
-package import Log
 import LogReplication
 import Observability
 import Runtime

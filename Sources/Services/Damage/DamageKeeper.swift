@@ -1,9 +1,9 @@
 import ClusterCalls
 import Core
 import Disk
+package import EventLog
+package import Features
 import LibP2P
-package import Lifecycle
-package import Log
 import LogReplication
 import Observability
 import Runtime

@@ -4,8 +4,8 @@ public import Core
 import Damage
 import Database
 import Disk
+import EventLog
 public import FileInterface
-import Log
 public import Namespace
 public import Observability
 import Projections

@@ -3,8 +3,8 @@ public import Core
 public import Damage
 import Database
 import Disk
+import EventLog
 import FileInterface
-import Log
 public import Namespace
 public import Observability
 public import Projections

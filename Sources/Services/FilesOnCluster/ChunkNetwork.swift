@@ -1,7 +1,7 @@
 package import Chunks
 import Core
+package import Features
 package import LibP2P
-package import Lifecycle
 import LogReplication
 import Protobuf
 package import Runtime

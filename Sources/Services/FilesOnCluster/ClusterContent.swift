@@ -2,10 +2,10 @@ import Chunks
 package import ClusterCalls
 package import Core
 import Disk
+package import Features
 package import FileInterface
 import FileService
 import LibP2P
-package import Lifecycle
 import LogReplication
 package import Namespace
 import Observability

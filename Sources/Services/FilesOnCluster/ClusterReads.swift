@@ -2,9 +2,9 @@ import Chunks
 package import ClusterCalls
 package import Core
 import Disk
+package import Features
 import FileInterface
 package import FileService
-package import Lifecycle
 import Namespace
 import Observability
 import Protobuf

@@ -3,11 +3,11 @@ package import ClusterCalls
 package import Core
 import Database
 import Disk
+package import EventLog
+package import Features
 package import FileInterface
 package import FileService
 import LibP2P
-package import Lifecycle
-package import Log
 import LogReplication
 package import Namespace
 import Observability

@@ -1,7 +1,7 @@
 import Chunks
+import Features
 package import FileService
 import LibP2P
-import Lifecycle
 package import LogReplication
 package import Runtime
 package import Topology

@@ -1,6 +1,6 @@
 public import Capture
+import EventLog
 import KafkaClient
-import Log
 import MySQL
 
 /// An error that ends an attempt to capture changes. Attempts are repeated.

@@ -1,6 +1,6 @@
 import Capture
 import Core
-public import Log
+public import EventLog
 public import MySQL
 import Projections
 public import Runtime

@@ -1,6 +1,6 @@
 public import Capture
+public import EventLog
 public import KafkaClient
-public import Log
 public import MySQL
 public import Observability
 import Projections

@@ -1,6 +1,6 @@
 package import Core
+package import EventLog
 package import JSON
-package import Log
 
 /// A record whose value is decoded when it is first needed.
 package struct RecordContent {

@@ -1,7 +1,7 @@
 package import CommandLine
 package import Core
+package import EventLog
 import JSON
-package import Log
 import Runtime
 
 /// Formats records as table rows, JSON, values or raw bytes.

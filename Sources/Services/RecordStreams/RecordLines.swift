@@ -1,6 +1,6 @@
 package import Capture
 package import Core
-package import Log
+package import EventLog
 
 /// Reads partitions one after the other, as blocks of JSON lines. Only the partition that is being read holds files.
 package struct RecordLines: Sendable {

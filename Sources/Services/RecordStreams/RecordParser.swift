@@ -1,6 +1,6 @@
 import CommandLine
 package import Core
-package import Log
+package import EventLog
 
 /// Makes records of lines.
 package struct RecordParser {

@@ -1,6 +1,6 @@
 import Core
+package import EventLog
 import JSON
-package import Log
 
 /// A search for records, such as `type:OrderPlaced total > 10 -cancelled`. All of its terms must hold. They only compare, so
 /// nothing is executed. docs/reference/record-search.md describes the language.

@@ -1,5 +1,5 @@
 import Core
-package import Log
+package import EventLog
 
 /// One slice of a search through partitions, forwards or backwards, which merges their matches by time.
 ///

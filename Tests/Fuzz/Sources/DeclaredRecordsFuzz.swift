@@ -1,6 +1,6 @@
 import Core
 import DeclaredProjections
-import Log
+import EventLog
 
 /// The input as the mark of a change topic and as a receipt, which survive being written again, and as a stored declaration.
 let declaredRecordsFuzz = FuzzTarget(name: "declared-records") { bytes in

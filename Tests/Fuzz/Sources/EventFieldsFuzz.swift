@@ -1,7 +1,7 @@
 import Core
 import Database
 import EventFields
-import Log
+import EventLog
 
 /// Three lines: the arguments of `@from`, those of `@on`, and the key and value of an event. The canonical form of a directive must
 /// parse to the same directive, and a decoder must not carry anything from one event to the next.

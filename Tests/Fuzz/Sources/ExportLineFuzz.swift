@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 
 /// A line of an export: what is read is the same when it is written and read again.
 let exportLineFuzz = FuzzTarget(name: "export-line") { bytes in

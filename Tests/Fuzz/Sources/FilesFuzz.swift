@@ -1,9 +1,9 @@
 import Chunks
 import Configuration
 import Core
+import EventLog
 import FileService
 import FilesProtocol
-import Log
 import Namespace
 import Node
 import Projections

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 
 /// The files beside a segment: the first byte says which. What is taken is written again as it was.
 let logSideFilesFuzz = FuzzTarget(name: "log-side-files") { bytes in

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 
 /// A segment: whatever the scanner takes for a batch is decompressed and read, and what was read is the same
 /// when it is written again. Checksums are left out of the walk, or nothing made up would come past them.

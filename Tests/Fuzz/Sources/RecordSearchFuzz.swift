@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import JSON
-import Log
 import Protobuf
 import RecordStreams
 

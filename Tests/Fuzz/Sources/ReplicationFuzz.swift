@@ -1,9 +1,9 @@
 import Core
 import Crypto
 import Disk
+import EventLog
+import Features
 import LibP2P
-import Lifecycle
-import Log
 import LogReplication
 import Protobuf
 import Runtime

@@ -3,11 +3,11 @@
 import AdminGateway
 import CommandLine
 import Core
+import EventLog
 import HTTP
 import HTTPClient
 import HTTPServer
 import JSON
-import Log
 import Observability
 import Runtime
 import TestKit

@@ -1,9 +1,9 @@
 import AdminGateway
 import CommandLine
 import Core
+import EventLog
 import HTTP
 import JSON
-import Log
 import Runtime
 import TestKit
 import Testing

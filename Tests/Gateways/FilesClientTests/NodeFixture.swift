@@ -1,13 +1,13 @@
 import Core
 import Crypto
 import Disk
+import EventLog
 import FileInterface
 import FilesClient
 import FilesGateway
 import FilesTestKit
 import Foundation
 import GRPC
-import Log
 import Namespace
 import Observability
 import Runtime

@@ -1,7 +1,7 @@
 import Core
+import EventLog
 import GRPC
 import HTTPServer
-import Log
 import LogProtocol
 import Runtime
 import TestKit

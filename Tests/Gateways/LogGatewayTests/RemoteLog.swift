@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import GRPC
-import Log
 import LogProtocol
 import Protobuf
 import Runtime

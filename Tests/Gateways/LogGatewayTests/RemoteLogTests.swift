@@ -1,8 +1,8 @@
 import Core
+import EventLog
 import Foundation
 import GRPC
 import HTTPServer
-import Log
 import LogGateway
 import LogProtocol
 import Runtime

@@ -1,9 +1,9 @@
 import Core
 import Disk
+import EventLog
 import Foundation
 import KafkaBridge
 import KafkaClient
-import Log
 import Observability
 import Runtime
 import TestKit

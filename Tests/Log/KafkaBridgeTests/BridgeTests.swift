@@ -1,7 +1,7 @@
 import Core
+import EventLog
 import KafkaBridge
 import KafkaClient
-import Log
 import Observability
 import Runtime
 import TestKit

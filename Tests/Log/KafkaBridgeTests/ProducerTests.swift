@@ -1,7 +1,7 @@
 import CRdkafka
 import Core
+import EventLog
 import KafkaClient
-import Log
 import Observability
 import Runtime
 import TestKit

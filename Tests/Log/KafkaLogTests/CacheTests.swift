@@ -1,8 +1,8 @@
 import Core
 import Testing
 
+@testable import EventLog
 @testable import KafkaLog
-@testable import Log
 
 @Suite struct CacheTests {
   @Test func aNodeSkipsOnlyWhatALeaderCanDoWithout() {

@@ -1,6 +1,6 @@
 import Core
 import Disk
-import Log
+import EventLog
 import LogReplication
 import Runtime
 import SimulatedDisk

@@ -1,8 +1,8 @@
 import Core
 import Crypto
 import Disk
+import EventLog
 import LibP2P
-import Log
 import LogReplication
 import Runtime
 import SimulatedDisk

@@ -1,7 +1,7 @@
 import Core
 import Disk
+import EventLog
 import Glibc
-import Log
 import Runtime
 import TestKit
 

@@ -1,10 +1,10 @@
 import Disk
+import EventLog
 import Foundation
-import Log
 import Runtime
 
 /// Crash tests of the log: `simulate` uses a disk in memory that loses unsynced writes, `kill` real processes
-/// on a real disk. scripts/crash-test runs both at length, LogTests briefly.
+/// on a real disk. scripts/crash-test runs both at length, EventLogTests briefly.
 @main
 struct CrashProbe {
   static let usage = """

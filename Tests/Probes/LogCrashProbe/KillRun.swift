@@ -1,7 +1,7 @@
 import Core
 import Disk
+import EventLog
 import Foundation
-import Log
 import Runtime
 import TestKit
 

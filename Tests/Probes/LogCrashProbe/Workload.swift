@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 import Runtime
 import TestKit
 

@@ -1,7 +1,7 @@
 import AccountsDomain
 import Database
 import Disk
-import Log
+import EventLog
 import Projections
 import Runtime
 

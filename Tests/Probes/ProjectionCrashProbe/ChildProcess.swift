@@ -1,8 +1,8 @@
 import AccountsDomain
 import Core
 import Disk
+import EventLog
 import Glibc
-import Log
 import Projections
 import Runtime
 import Synchronization

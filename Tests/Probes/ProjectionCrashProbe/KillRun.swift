@@ -1,7 +1,7 @@
 import AccountsDomain
 import Disk
+import EventLog
 import Foundation
-import Log
 import Projections
 import Runtime
 import TestKit

@@ -60,23 +60,21 @@ import Testing
 
   @Test(
     arguments: [
-      ("JSON", "Platform/JSON", "Log", "Log/Log"),
-      ("Log", "Log/Log", "HTTPServer", "Platform/HTTPServer"),
-      ("Log", "Log/Log", "Projections", "Projections/Projections"),
-      ("Needles", "DataPlane/Needles", "Log", "Log/Log"),
+      ("JSON", "Platform/JSON", "EventLog", "Log/EventLog"),
+      ("EventLog", "Log/EventLog", "HTTPServer", "Platform/HTTPServer"),
+      ("EventLog", "Log/EventLog", "Projections", "Projections/Projections"),
+      ("Needles", "DataPlane/Needles", "EventLog", "Log/EventLog"),
       ("Sync", "Projections/Sync", "HTTPServer", "Platform/HTTPServer"),
       ("Sync", "Projections/Sync", "SyncGateway", "Gateways/Sync/SyncGateway"),
       ("SyncGateway", "Gateways/Sync/SyncGateway", "VolumeGateway", "Gateways/Volume/VolumeGateway"),
       ("VolumeGateway", "Gateways/Volume/VolumeGateway", "SyncProtocol", "Gateways/Sync/SyncProtocol"),
       ("JSON", "Platform/JSON", "Runtime", "Platform/Runtime"),
       ("Runtime", "Platform/Runtime", "HTTPServer", "Platform/HTTPServer"),
-      ("AdminGateway", "Gateways/Admin/AdminGateway", "Node", "Node"),
+      ("AdminGateway", "Gateways/Admin/AdminGateway", "Node", "Program/Node"),
       ("FileService", "Services/FileService", "FilesProtocol", "Gateways/Files/FilesProtocol"),
       ("FileService", "Services/FileService", "GRPC", "Platform/GRPC"),
       ("Namespace", "Projections/Namespace", "FileService", "Services/FileService"),
-      ("Node", "Node", "Operations", "Admin/Operations"),
       ("Membership", "Cluster/Membership", "Topology", "Projections/Domains/Topology"),
-      ("Node", "Node", "Commands", "Program/Commands"),
       ("DeclaredProjections", "Projections/Declared/DeclaredProjections", "KafkaLog", "Log/KafkaLog"),
       ("Capture", "Projections/Domains/Capture", "KafkaClient", "Log/KafkaClient"),
     ])
@@ -87,7 +85,7 @@ import Testing
   }
 
   @Test func rejectsImportsOfTestSupport() {
-    let source = PackageTarget(name: "Log", path: "Sources/Log/Log", dependencies: [])
+    let source = PackageTarget(name: "EventLog", path: "Sources/Log/EventLog", dependencies: [])
     let destination = PackageTarget(
       name: "SimulatedDisk", path: "Tests/Support/SimulatedDisk", dependencies: [])
     #expect(ImportRules.objection(to: source, importing: destination) != nil)
@@ -96,12 +94,12 @@ import Testing
   @Test(
     arguments: [
       ("varve", "Program/varve", "Commands", "Program/Commands"),
-      ("Commands", "Program/Commands", "Node", "Node"),
-      ("Node", "Node", "AdminGateway", "Gateways/Admin/AdminGateway"),
+      ("Commands", "Program/Commands", "Node", "Program/Node"),
+      ("Node", "Program/Node", "AdminGateway", "Gateways/Admin/AdminGateway"),
       ("SyncGateway", "Gateways/Sync/SyncGateway", "Sync", "Projections/Sync"),
       ("SyncGateway", "Gateways/Sync/SyncGateway", "HTTPServer", "Platform/HTTPServer"),
-      ("Sync", "Projections/Sync", "Log", "Log/Log"),
-      ("Log", "Log/Log", "Disk", "Platform/Disk"),
+      ("Sync", "Projections/Sync", "EventLog", "Log/EventLog"),
+      ("EventLog", "Log/EventLog", "Disk", "Platform/Disk"),
       ("Membership", "Cluster/Membership", "Etcd", "Platform/Etcd"),
       ("VolumeGateway", "Gateways/Volume/VolumeGateway", "Needles", "DataPlane/Needles"),
       ("VolumeGateway", "Gateways/Volume/VolumeGateway", "VolumeProtocol", "Gateways/Volume/VolumeProtocol"),

@@ -3,7 +3,7 @@ import TestKit
 
 /// The layers of the source tree, from the lowest.
 enum Layer: Comparable {
-  case system, platform, log, cluster, dataPlane, projections, services, gateways, node, admin, program, tests
+  case system, platform, log, cluster, dataPlane, projections, services, gateways, program, tests
 }
 
 /// One target of the manifest.
@@ -27,8 +27,6 @@ struct PackageTarget {
     case "Projections": .projections
     case "Services": .services
     case "Gateways": .gateways
-    case "Node": .node
-    case "Admin": .admin
     default: .program
     }
   }
@@ -120,7 +118,7 @@ enum ImportRules {
     if destination.layer > source.layer { return "imports go to lower layers" }
     if source.path == destination.path || destination.layer == .system { return nil }
     switch source.layer {
-    case .system, .node, .admin, .program, .tests: return nil
+    case .system, .program, .tests: return nil
     case .platform:
       guard let from = level(of: source), let to = level(of: destination) else {
         return "both need a level in ImportRules.platformLevels"

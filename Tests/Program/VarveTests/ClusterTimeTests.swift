@@ -1,6 +1,6 @@
 import Testing
 
-@testable import Lifecycle
+@testable import Features
 @testable import Node
 
 /// Times are in seconds, and the right one is 1000.

@@ -1,5 +1,5 @@
 import CommandLine
-import Lifecycle
+import Features
 import LogReplication
 import Node
 import Observability

@@ -2,7 +2,7 @@
 
 import CommandLine
 import Disk
-import Log
+import EventLog
 import Node
 import Projections
 import Runtime

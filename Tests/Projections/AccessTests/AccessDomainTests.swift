@@ -3,7 +3,7 @@ import Core
 import Crypto
 import Database
 import DomainTestKit
-import Log
+import EventLog
 import Projections
 import Testing
 

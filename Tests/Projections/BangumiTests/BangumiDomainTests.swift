@@ -4,8 +4,8 @@ import Capture
 import Core
 import Database
 import DomainTestKit
+import EventLog
 import Foundation
-import Log
 import MySQL
 import MySQLCapture
 import Projections

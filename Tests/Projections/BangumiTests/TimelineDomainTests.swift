@@ -2,7 +2,7 @@ import Bangumi
 import Core
 import Database
 import DomainTestKit
-import Log
+import EventLog
 import Projections
 import TestKit
 import Testing

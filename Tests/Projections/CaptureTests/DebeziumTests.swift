@@ -1,6 +1,6 @@
 import Capture
 import Core
-import Log
+import EventLog
 import Projections
 import Testing
 

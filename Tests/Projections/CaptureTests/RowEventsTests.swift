@@ -2,7 +2,7 @@ import Capture
 import Core
 import Database
 import DomainTestKit
-import Log
+import EventLog
 import Observability
 import Projections
 import Protobuf

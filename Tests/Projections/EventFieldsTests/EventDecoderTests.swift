@@ -1,7 +1,7 @@
 import Core
 import Database
 import EventFields
-import Log
+import EventLog
 import Testing
 
 func event(_ value: String?, key: String? = nil, _ headers: KeyValuePairs<String, String> = [:]) -> Record {

@@ -1,6 +1,6 @@
 import Database
 import EventFields
-import Log
+import EventLog
 import Testing
 
 struct SignatureTests {

@@ -2,7 +2,7 @@ import Core
 import Database
 import Disk
 import DomainTestKit
-import Log
+import EventLog
 import Namespace
 import Projections
 import Protobuf

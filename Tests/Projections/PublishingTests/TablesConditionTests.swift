@@ -1,4 +1,4 @@
-import Log
+import EventLog
 import Publishing
 import Testing
 

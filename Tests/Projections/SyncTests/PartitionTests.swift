@@ -1,6 +1,6 @@
 import Core
 import DomainTestKit
-import Log
+import EventLog
 import Projections
 import Runtime
 import Sync

@@ -2,7 +2,7 @@ import Core
 import Crypto
 import Database
 import DomainTestKit
-import Log
+import EventLog
 import Projections
 import Runtime
 import Sync

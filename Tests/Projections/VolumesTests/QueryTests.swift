@@ -1,6 +1,6 @@
 import Database
 import DomainTestKit
-import Log
+import EventLog
 import Projections
 import Runtime
 import Testing

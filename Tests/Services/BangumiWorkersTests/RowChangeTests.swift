@@ -1,6 +1,6 @@
 import Bangumi
 import Core
-import Log
+import EventLog
 import Testing
 
 @testable import BangumiWorkers

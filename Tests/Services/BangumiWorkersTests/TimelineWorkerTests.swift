@@ -3,7 +3,7 @@ import BangumiWorkers
 import Core
 import Database
 import DomainTestKit
-import Log
+import EventLog
 import Observability
 import Projections
 import Runtime

@@ -2,9 +2,9 @@ import Chunks
 import Core
 import Damage
 import Disk
+import EventLog
 import FileInterface
 import Foundation
-import Log
 import Namespace
 import Runtime
 import Testing

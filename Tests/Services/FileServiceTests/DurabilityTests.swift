@@ -2,9 +2,9 @@ import Chunks
 import Core
 import Disk
 import DomainTestKit
+import EventLog
 import FileInterface
 import FilesTestKit
-import Log
 import Namespace
 import Runtime
 import SimulatedDisk

@@ -2,10 +2,10 @@ import Chunks
 import Core
 import Disk
 import DomainTestKit
+import EventLog
 import FileInterface
 import FileService
 import Foundation
-import Log
 import Namespace
 import Observability
 import Projections

@@ -1,8 +1,8 @@
 import Core
 import Database
 import Disk
+public import EventLog
 import Foundation
-public import Log
 public import Projections
 public import Runtime
 public import TestKit

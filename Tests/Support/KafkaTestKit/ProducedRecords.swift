@@ -1,5 +1,5 @@
 public import Core
-public import Log
+public import EventLog
 
 /// A batch as producers encode it.
 ///

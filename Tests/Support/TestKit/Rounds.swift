@@ -1,5 +1,5 @@
 import Core
-public import Log
+public import EventLog
 
 extension EventLog {
   /// Appends a record to each partition in one round, and returns the indexes of the partitions that have acknowledged their record.

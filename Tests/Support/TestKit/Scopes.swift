@@ -2,7 +2,7 @@
 
 import Core
 import Disk
-public import Log
+public import EventLog
 public import Runtime
 
 /// Runs `body` with a loop group of its own. A task that it leaks fails this test, and no other.

@@ -46,7 +46,7 @@ def test_pages_are_small_protected_and_relative(request, which):
 def test_assets_are_small_and_cached_under_their_digest(unchanged_node):
     client = Client(unchanged_node)
     folder = re.search(r"/assets/\w+/", client.get("/topics").html)[0]
-    names = [path.name for path in (ROOT / "Sources/Admin/WebConsoleAssets/Files").iterdir() if path.suffix != ".css"]
+    names = [path.name for path in (ROOT / "Sources/Program/WebConsoleAssets/Files").iterdir() if path.suffix != ".css"]
     assets = [client.request("GET", folder + name, headers={"Accept-Encoding": "gzip"}) for name in ["console.css", *names]]
     for asset in assets:
         check_headers(asset.expect(200))

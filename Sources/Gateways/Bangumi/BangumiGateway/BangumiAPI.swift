@@ -1,9 +1,9 @@
 public import Bangumi
 public import BangumiStore
 import Core
+import EventLog
 public import HTTP
 public import HTTPServer
-import Log
 public import Observability
 public import Runtime
 

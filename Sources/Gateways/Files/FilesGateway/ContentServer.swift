@@ -1,10 +1,10 @@
 import Core
 import Crypto
 import Disk
+public import EventLog
 public import FileInterface
 public import FilesProtocol
 public import GRPC
-public import Log
 import Namespace
 public import Observability
 import Protobuf

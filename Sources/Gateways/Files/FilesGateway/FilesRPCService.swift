@@ -1,11 +1,11 @@
 public import Core
 import Crypto
 import Disk
+public import EventLog
 public import FileInterface
 public import FilesProtocol
 public import GRPC
 import HTTPServer
-public import Log
 import Namespace
 public import Observability
 public import Runtime

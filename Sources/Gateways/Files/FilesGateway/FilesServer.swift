@@ -1,11 +1,11 @@
 public import Core
 import Crypto
+public import EventLog
 public import FileInterface
 import FilesProtocol
 import GRPC
 import HTTP
 public import HTTPServer
-public import Log
 import Namespace
 public import Observability
 public import Runtime

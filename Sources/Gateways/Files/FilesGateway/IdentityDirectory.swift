@@ -1,7 +1,7 @@
 import Core
 public import Disk
+public import EventLog
 import FilesProtocol
-public import Log
 public import Observability
 public import Runtime
 

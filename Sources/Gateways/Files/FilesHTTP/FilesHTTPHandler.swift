@@ -1,10 +1,10 @@
 import Core
 import Disk
+import EventLog
 public import FileInterface
 public import FilesProtocol
 public import HTTP
 public import HTTPServer
-import Log
 import Namespace
 public import Observability
 public import Runtime

@@ -1,6 +1,6 @@
 public import Core
 public import Crypto
-public import Log
+public import EventLog
 public import Namespace
 
 /// A principal as the file system's ports see it. It can be parsed from a key file `<name>.psk`.

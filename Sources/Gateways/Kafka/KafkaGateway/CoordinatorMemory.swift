@@ -1,4 +1,4 @@
-import Log
+import EventLog
 import Observability
 import Runtime
 

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 import Runtime
 
 /// The topic in which a coordinator keeps its state. Only a leader can create it, so a follower's coordinator exists without it.

@@ -1,6 +1,6 @@
 import Core
+public import EventLog
 import KafkaProtocol
-public import Log
 public import Observability
 public import Runtime
 

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 
 /// The calls that clients may use, with their versions and the operations for which a client needs the right.
 ///

@@ -1,9 +1,9 @@
 package import AccessService
 import ClusterCalls
 package import Core
+package import Features
 package import KafkaGateway
 import LibP2P
-package import Lifecycle
 import LogReplication
 import Observability
 package import Runtime

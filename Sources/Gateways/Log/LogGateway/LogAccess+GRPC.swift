@@ -1,5 +1,5 @@
+import EventLog
 import GRPC
-import Log
 
 extension LogRPCService.Configuration {
   /// The rights of the caller.

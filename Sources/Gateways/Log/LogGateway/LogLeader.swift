@@ -1,7 +1,7 @@
 import CBOR
 public import Core
+import EventLog
 public import GRPC
-import Log
 import LogProtocol
 import Protobuf
 public import Runtime

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 public import GRPC
-import Log
 public import LogProtocol
 import Protobuf
 import Runtime

@@ -1,6 +1,6 @@
 import Core
+public import EventLog
 public import GRPC
-public import Log
 public import LogProtocol
 import Runtime
 

@@ -1,5 +1,5 @@
 import Core
-public import Log
+public import EventLog
 
 extension Varve_Log_V1_Record {
   public init(_ record: Record) {

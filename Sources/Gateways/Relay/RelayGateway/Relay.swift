@@ -1,8 +1,8 @@
 package import Core
+package import Features
 package import HTTP
 package import HTTPServer
 import LibP2P
-package import Lifecycle
 import LogReplication
 import Observability
 import Projections

@@ -1,6 +1,6 @@
 import Database
+import EventLog
 public import Identity
-import Log
 public import Observability
 public import Projections
 public import Runtime

@@ -1,10 +1,10 @@
 import CBOR
 package import Core
 import Disk
+import Features
 import FileInterface
 import FileService
 import FilesOnCluster
-import Lifecycle
 import Namespace
 import Runtime
 import Sync

@@ -1,9 +1,9 @@
 package import ClusterCalls
 import Core
 import Disk
+package import Features
 package import FileService
 package import FilesOnCluster
-package import Lifecycle
 package import Runtime
 package import SyncGateway
 

@@ -1,7 +1,7 @@
 import ClusterCalls
 import Core
+package import Features
 import LibP2P
-package import Lifecycle
 import LogReplication
 import Observability
 import Protobuf

@@ -1,8 +1,8 @@
 import Core
 import Database
+import EventLog
 import HTTP
 import HTTPServer
-import Log
 import Projections
 import Publishing
 import Runtime

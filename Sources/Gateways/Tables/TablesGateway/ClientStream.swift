@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import HTTPServer
-import Log
 import Observability
 import Publishing
 import Runtime

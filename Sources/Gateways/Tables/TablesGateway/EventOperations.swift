@@ -1,7 +1,7 @@
 import EventFields
+import EventLog
 import HTTP
 import HTTPServer
-import Log
 import Publishing
 
 /// The routes for events in a projection's OpenAPI document.

@@ -1,10 +1,10 @@
 import Core
 import Database
 import EventFields
+import EventLog
 import HTTP
 import HTTPServer
 public import JSON
-import Log
 import Projections
 public import Publishing
 import Runtime

@@ -1,8 +1,8 @@
 import Core
+import EventLog
 import HTTP
 import HTTPServer
 import JSON
-import Log
 import Observability
 import Publishing
 import Runtime

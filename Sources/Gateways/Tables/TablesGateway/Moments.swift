@@ -1,7 +1,7 @@
 import Database
 import Disk
+import EventLog
 import HTTP
-import Log
 import Observability
 import Projections
 import Publishing

@@ -1,10 +1,10 @@
 import Core
 import Database
 import EventFields
+import EventLog
 import HTTP
 import HTTPServer
 import JSON
-import Log
 import Publishing
 
 extension VisibleProjection {

@@ -2,9 +2,9 @@ import Core
 import Database
 public import Disk
 import EventFields
+public import EventLog
 import HTTP
 public import JSON
-public import Log
 public import Observability
 import Projections
 public import Publishing

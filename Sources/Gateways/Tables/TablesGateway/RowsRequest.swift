@@ -1,9 +1,9 @@
 import Core
 import Database
 import EventFields
+import EventLog
 import HTTP
 public import JSON
-import Log
 import Projections
 
 /// A request for rows, with the options that do not depend on a projection's schema already parsed.

@@ -1,9 +1,9 @@
 import Core
 public import Disk
+public import EventLog
 public import HTTP
 public import HTTPServer
 import JSON
-public import Log
 public import Observability
 import Projections
 public import Publishing

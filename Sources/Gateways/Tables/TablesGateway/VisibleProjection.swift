@@ -1,6 +1,6 @@
 import Database
+public import EventLog
 import HTTP
-public import Log
 import Projections
 import Publishing
 

@@ -1,6 +1,6 @@
 package import Core
+import EventLog
 import LibP2P
-import Log
 package import LogReplication
 import Protobuf
 package import Runtime

@@ -1,6 +1,6 @@
 import Core
 import Crypto
-import Log
+import EventLog
 
 /// A splitter of records that are too large for Kafka into numbered parts, and a closing record with the
 /// record's key.

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 
 /// The last header of a record in Kafka, which says where the record belongs in the nodes' logs.
 ///

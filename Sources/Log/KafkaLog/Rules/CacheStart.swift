@@ -1,4 +1,4 @@
-import Log
+import EventLog
 
 /// A follower's plan for the records of a partition that lie before the records on its disk.
 enum CacheStart: Equatable {

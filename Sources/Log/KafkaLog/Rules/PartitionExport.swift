@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaClient
-import Log
 
 /// A converter of the batches of a node's partition into records for Kafka. `PartitionImport` turns them
 /// back.

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 import LogReplication
 
 /// A state machine that continues a node's partition with the committed records that a consumer reads from

@@ -1,6 +1,6 @@
 public import Core
+public import EventLog
 import LibP2P
-public import Log
 import Protobuf
 import Runtime
 

@@ -1,6 +1,6 @@
 public import Core
+import EventLog
 public import LibP2P
-import Log
 import Protobuf
 public import Runtime
 

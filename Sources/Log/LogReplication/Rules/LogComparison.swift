@@ -1,5 +1,5 @@
+public import EventLog
 public import LibP2P
-public import Log
 public import Runtime
 
 /// A state machine that decides what the winner of an election has to fetch before it leads. It does no I/O.

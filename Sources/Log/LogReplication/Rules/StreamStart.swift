@@ -1,4 +1,4 @@
-public import Log
+public import EventLog
 
 /// The state of a follower's partition when it connects.
 public struct FollowerPartition: Hashable, Sendable {

@@ -5,8 +5,8 @@ import Configuration
 import Core
 import Damage
 import Disk
-import Lifecycle
-import Log
+import EventLog
+import Features
 import Node
 import Operations
 import Runtime

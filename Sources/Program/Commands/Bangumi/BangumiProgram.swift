@@ -1,7 +1,7 @@
 import CommandLine
 package import Configuration
 import Disk
-import Lifecycle
+import Features
 package import Node
 import Observability
 import Operations

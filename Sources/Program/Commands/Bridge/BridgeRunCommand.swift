@@ -2,8 +2,8 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import EventLog
 import KafkaBridge
-import Log
 import Node
 import Observability
 import Runtime

@@ -2,7 +2,7 @@ import AdminGateway
 import CommandLine
 import Configuration
 import Disk
-import Lifecycle
+import Features
 import Node
 import Operations
 import Topology

@@ -4,8 +4,8 @@ import Configuration
 import Core
 import Database
 import Disk
+import Features
 import GRPC
-import Lifecycle
 import Node
 import Operations
 import Runtime

@@ -1,8 +1,8 @@
 import AdminGateway
 import CommandLine
 import Core
+import Features
 import FilesProtocol
-import Lifecycle
 import Node
 import Operations
 import Runtime

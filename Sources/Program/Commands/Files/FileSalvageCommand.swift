@@ -2,8 +2,8 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import Features
 import FileService
-import Lifecycle
 import Node
 import Operations
 import Runtime

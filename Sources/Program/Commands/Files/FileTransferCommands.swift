@@ -2,9 +2,9 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import Features
 import FilesProtocol
 import GRPC
-import Lifecycle
 import Node
 import Operations
 import Runtime

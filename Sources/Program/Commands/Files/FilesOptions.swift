@@ -4,11 +4,11 @@ import Configuration
 import Core
 import Crypto
 import Disk
+import EventLog
+import Features
 import FilesProtocol
 import GRPC
 import HTTP
-import Lifecycle
-import Log
 import Namespace
 import Node
 import Observability

@@ -2,7 +2,7 @@ import AdminGateway
 import CommandLine
 import Configuration
 import Core
-import Log
+import EventLog
 import Node
 import Operations
 import RecordStreams

@@ -1,7 +1,7 @@
 import AdminGateway
 import CommandLine
 import Configuration
-import Log
+import EventLog
 import Node
 import Operations
 import RecordStreams

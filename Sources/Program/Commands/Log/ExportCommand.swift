@@ -3,7 +3,7 @@ import CommandLine
 import Configuration
 import Core
 import Disk
-import Log
+import EventLog
 import Node
 import Operations
 import RecordStreams

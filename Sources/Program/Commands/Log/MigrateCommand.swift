@@ -1,6 +1,6 @@
 import CommandLine
 import Configuration
-import Log
+import EventLog
 import Node
 import Operations
 import Runtime

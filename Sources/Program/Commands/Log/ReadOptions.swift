@@ -2,7 +2,7 @@ import CommandLine
 import Configuration
 import Core
 import Disk
-import Log
+import EventLog
 import Node
 import Operations
 import Protobuf

@@ -1,6 +1,6 @@
 import CommandLine
 import Disk
-import Log
+import EventLog
 import Membership
 import Node
 import Operations

@@ -1,8 +1,8 @@
 import AdminGateway
 import CommandLine
 import Configuration
+import EventLog
 import JSON
-import Log
 import Node
 import Operations
 

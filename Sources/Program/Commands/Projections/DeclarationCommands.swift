@@ -7,9 +7,9 @@ import Declarations
 import DeclaredProjections
 import Disk
 import EventFields
+import EventLog
+import Features
 import JSON
-import Lifecycle
-import Log
 import Node
 import Operations
 import Projections

@@ -2,7 +2,7 @@ import CommandLine
 import Core
 import Declarations
 import Disk
-import Lifecycle
+import Features
 import Node
 import Projections
 

@@ -3,8 +3,8 @@ import CommandLine
 import Configuration
 import Core
 import EventFields
+import EventLog
 import JSON
-import Log
 import Node
 import Operations
 import RecordStreams

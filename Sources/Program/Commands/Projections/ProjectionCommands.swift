@@ -2,8 +2,8 @@ import AdminGateway
 import CommandLine
 import Configuration
 import Core
+import Features
 import JSON
-import Lifecycle
 import Node
 import Operations
 import Projections

@@ -3,9 +3,9 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import EventLog
+import Features
 import JSON
-import Lifecycle
-import Log
 import Node
 import Operations
 import Projections

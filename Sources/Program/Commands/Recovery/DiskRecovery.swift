@@ -2,8 +2,8 @@ import Backup
 import CommandLine
 import Core
 import Disk
+import Features
 import FileService
-import Lifecycle
 import Node
 import Operations
 import Runtime

@@ -3,10 +3,10 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import EventLog
+import Features
 import FileService
 import Glibc
-import Lifecycle
-import Log
 import Node
 import Operations
 import Runtime

@@ -1,6 +1,6 @@
 import CommandLine
 import Configuration
-import Lifecycle
+import Features
 import Node
 import Runtime
 

@@ -2,7 +2,7 @@ import CommandLine
 public import Core
 public import Database
 public import EventFields
-public import Log
+public import EventLog
 public import Projections
 public import Publishing
 

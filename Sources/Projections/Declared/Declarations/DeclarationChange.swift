@@ -2,7 +2,7 @@ import Core
 import Crypto
 import Database
 import EventFields
-import Log
+import EventLog
 
 /// The work that it takes to move a projection's tables from one declaration to another.
 public enum DeclarationChange: Hashable, Sendable {

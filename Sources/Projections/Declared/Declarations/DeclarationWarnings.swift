@@ -2,7 +2,7 @@ import CommandLine
 import Core
 public import Database
 import EventFields
-public import Log
+public import EventLog
 import Publishing
 
 /// The warnings that need more than the file: the settings of its topics, their events, or a query planner.

@@ -1,8 +1,8 @@
 import Core
 import Database
 import EventFields
+import EventLog
 import JSON
-import Log
 import Protobuf
 
 extension TestFile.Event {

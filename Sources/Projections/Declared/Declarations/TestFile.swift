@@ -2,7 +2,7 @@ import CommandLine
 import Core
 public import Database
 import EventFields
-public import Log
+public import EventLog
 import Projections
 import Publishing
 import SQLSubset

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 import Runtime
 
 /// The ends of some partitions. Take them before reading, so that the wait afterwards misses no append.

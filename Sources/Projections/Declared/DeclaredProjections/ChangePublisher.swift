@@ -1,7 +1,7 @@
 import Core
 import Database
 import Declarations
-package import Log
+package import EventLog
 import Projections
 import Publishing
 import Runtime

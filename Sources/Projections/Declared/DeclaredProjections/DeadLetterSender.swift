@@ -1,6 +1,6 @@
 import Core
 import Database
-import Log
+import EventLog
 import Projections
 
 /// Copies rejected events to a topic, once each. `varve_rejects` is its queue, and the positions of a consumer say how far it is.

@@ -1,7 +1,7 @@
 package import Core
 public import Declarations
 import EventFields
-public import Log
+public import EventLog
 public import Projections
 import Protobuf
 import Publishing

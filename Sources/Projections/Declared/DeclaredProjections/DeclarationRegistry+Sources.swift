@@ -1,5 +1,5 @@
 import Declarations
-public import Log
+public import EventLog
 public import Projections
 
 /// Rights on tables and change topics follow from their sources, so rows must never outlive or escape the record of those.

@@ -2,7 +2,7 @@ import Core
 import Database
 public import Declarations
 import EventFields
-public import Log
+public import EventLog
 public import Observability
 public import Projections
 public import Publishing

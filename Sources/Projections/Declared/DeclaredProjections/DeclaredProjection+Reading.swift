@@ -2,7 +2,7 @@ import Core
 public import Database
 public import Declarations
 import Disk
-public import Log
+public import EventLog
 public import Projections
 public import Publishing
 import Runtime

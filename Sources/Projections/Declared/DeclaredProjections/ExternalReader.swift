@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 import Projections
 
 /// A record by which an external topic is recognized. librdkafka 2.0 knows no IDs of topics, and an ID would not show a truncation.

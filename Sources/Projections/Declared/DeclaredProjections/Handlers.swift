@@ -3,7 +3,7 @@ import Core
 import Database
 import Declarations
 import EventFields
-public import Log
+public import EventLog
 import Observability
 import Projections
 import Publishing

@@ -1,7 +1,7 @@
 import Core
 import Database
 import Declarations
-import Log
+import EventLog
 import Projections
 import Protobuf
 import Publishing

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 import Projections
 import Protobuf
 import Publishing

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 import Projections
 
 /// A partition that a projection reads: one of the log, or one of an external topic.

@@ -2,7 +2,7 @@ import Core
 import Database
 import Declarations
 import Disk
-package import Log
+package import EventLog
 import Observability
 package import Projections
 import Publishing

@@ -2,7 +2,7 @@ import Core
 import Database
 import Declarations
 public import Disk
-import Log
+import EventLog
 import Observability
 import Projections
 import Runtime

@@ -1,7 +1,7 @@
 import Core
 public import Database
 import Declarations
-import Log
+import EventLog
 public import Projections
 import Protobuf
 import Publishing

@@ -1,7 +1,7 @@
 import Core
 public import Database
 public import Declarations
-public import Log
+public import EventLog
 import Publishing
 public import Runtime
 import SQLSubset

@@ -1,6 +1,6 @@
 public import Database
 public import Declarations
-public import Log
+public import EventLog
 import Projections
 import Runtime
 

@@ -1,7 +1,7 @@
 public import Core
 public import Crypto
 public import Database
-public import Log
+public import EventLog
 public import Projections
 
 /// The access domain: the principals that operators add, change and revoke while nodes run.

@@ -1,6 +1,6 @@
 import Core
 public import Crypto
-public import Log
+public import EventLog
 
 /// The key from which a node derives the secrets of principals. It is not in the log.
 ///

@@ -1,8 +1,8 @@
 import Core
 import Crypto
 public import Database
+public import EventLog
 import JSON
-public import Log
 public import Projections
 public import Protobuf
 

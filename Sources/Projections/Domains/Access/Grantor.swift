@@ -1,4 +1,4 @@
-public import Log
+public import EventLog
 
 /// The caller that adds, changes or revokes a principal. Nobody can grant more than they have, or revoke a principal that has more.
 public struct Grantor: Sendable {

@@ -1,6 +1,6 @@
 public import CBOR
 import Core
-public import Log
+public import EventLog
 public import Projections
 
 /// A changed row, with what other events say of its table and its transaction.

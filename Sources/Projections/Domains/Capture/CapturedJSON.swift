@@ -1,6 +1,6 @@
 import Core
+public import EventLog
 import JSON
-public import Log
 public import Projections
 import Protobuf
 

@@ -1,6 +1,6 @@
 import Core
 public import Database
-public import Log
+public import EventLog
 public import Projections
 import Protobuf
 

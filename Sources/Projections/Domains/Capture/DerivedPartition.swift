@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 
 /// A partition that gets the messages which follow from events of the topic `canal`, each once. The last record of each append names
 /// the event in a header, so that after a crash the partition itself says where to continue.

@@ -1,6 +1,6 @@
 public import Core
 public import Database
-public import Log
+public import EventLog
 public import Projections
 public import Runtime
 

@@ -1,7 +1,7 @@
 import Core
 import Crypto
 import Database
-import Log
+import EventLog
 import Projections
 
 /// Import from another server's database. It produces the same events as normal use, so that nothing else has

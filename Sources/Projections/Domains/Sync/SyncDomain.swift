@@ -1,6 +1,6 @@
 public import Core
 public import Database
-public import Log
+public import EventLog
 public import Projections
 
 /// The sync domain: spaces with encrypted records and files, their members and keys, and invitations.

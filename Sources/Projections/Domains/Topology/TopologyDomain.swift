@@ -1,6 +1,6 @@
 public import Core
 public import Database
-public import Log
+public import EventLog
 public import Projections
 
 /// The cluster domain: member nodes, their disks, and storage policies.

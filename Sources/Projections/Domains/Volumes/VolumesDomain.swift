@@ -1,6 +1,6 @@
 public import Core
 public import Database
-public import Log
+public import EventLog
 public import Projections
 
 /// The volume map domain: which server has which volumes and shards, and their state.

@@ -1,6 +1,6 @@
 import Core
 import Database
-import Log
+import EventLog
 import Protobuf
 
 /// The handlers of a projection, compiled for `EventDecoder`.

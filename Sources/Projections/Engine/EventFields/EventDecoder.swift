@@ -1,6 +1,6 @@
 import Core
 import Database
-public import Log
+public import EventLog
 
 /// A decoder that turns records into runs of handlers. It finds the type of an event, and converts the fields
 /// of each matching signature.

@@ -1,7 +1,7 @@
 import Core
 import Database
+public import EventLog
 import JSON
-public import Log
 
 /// A summary of the types and fields in some events of a topic. It is used to write a first declaration, and
 /// hints.

@@ -1,8 +1,8 @@
 public import Core
 import Crypto
 import Database
+public import EventLog
 import JSON
-public import Log
 public import Protobuf
 
 /// The protobuf types that a projection can read: Varve's own events, and those of the user's descriptor sets.

@@ -1,5 +1,5 @@
 public import Database
-public import Log
+public import EventLog
 
 /// A topic that a projection reads, with the format of its events: the arguments of `@from`.
 public struct EventInput: Hashable, Sendable, CustomStringConvertible {

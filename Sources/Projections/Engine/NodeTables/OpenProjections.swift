@@ -1,6 +1,6 @@
 import CommandLine
-package import Lifecycle
-import Log
+import EventLog
+package import Features
 package import Observability
 package import Projections
 import Runtime

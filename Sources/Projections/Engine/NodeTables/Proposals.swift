@@ -1,8 +1,8 @@
 import ClusterCalls
 package import Core
+import EventLog
+package import Features
 import LibP2P
-package import Lifecycle
-import Log
 import Observability
 package import Projections
 import Protobuf

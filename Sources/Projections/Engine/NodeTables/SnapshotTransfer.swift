@@ -1,9 +1,9 @@
 import Core
 import Crypto
 package import Disk
+package import EventLog
+package import Features
 import LibP2P
-package import Lifecycle
-package import Log
 import LogReplication
 import Observability
 package import Projections

@@ -1,5 +1,5 @@
-package import Lifecycle
-package import Log
+package import EventLog
+package import Features
 import Observability
 package import Projections
 import Runtime

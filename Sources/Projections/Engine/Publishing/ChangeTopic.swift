@@ -1,7 +1,7 @@
 public import Core
 public import Database
+public import EventLog
 public import JSON
-public import Log
 public import Projections
 
 /// The compacted topic with the changes of one table. A record has a row's key and the whole row, both as JSON objects, and a deleted

@@ -3,7 +3,7 @@ import Crypto
 import Database
 import Disk
 import EventFields
-import Log
+import EventLog
 public import Projections
 public import Runtime
 

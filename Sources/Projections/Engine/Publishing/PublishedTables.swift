@@ -1,7 +1,7 @@
 public import Database
 import Disk
 public import EventFields
-public import Log
+public import EventLog
 public import Projections
 package import Runtime
 

@@ -1,8 +1,8 @@
 import Core
 import Crypto
 public import Database
+public import EventLog
 import JSON
-public import Log
 import Runtime
 
 /// The differences between a table and the content of its change topic.

@@ -1,6 +1,6 @@
 import Core
 import Database
-public import Log
+public import EventLog
 public import Observability
 public import Projections
 public import Runtime

@@ -2,8 +2,8 @@ import Chunks
 public import Core
 import Database
 import Disk
+import EventLog
 public import FileInterface
-import Log
 public import Namespace
 import Observability
 import Projections

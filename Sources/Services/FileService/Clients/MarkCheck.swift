@@ -1,8 +1,8 @@
 import Chunks
 import Core
 import Disk
+import EventLog
 public import FileInterface
-import Log
 public import Namespace
 import Projections
 import Runtime

@@ -3,8 +3,8 @@ import CommandLine
 package import Core
 import Database
 import Disk
+import EventLog
 import FileInterface
-import Log
 public import Namespace
 import Observability
 import Projections

@@ -3,9 +3,9 @@ import CommandLine
 import Core
 import Database
 import Disk
+package import EventLog
 import FileInterface
 import Glibc
-package import Log
 package import Namespace
 package import Observability
 package import Projections

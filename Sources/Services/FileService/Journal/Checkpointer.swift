@@ -2,8 +2,8 @@ import Chunks
 import Core
 import Database
 import Disk
+import EventLog
 import FileInterface
-import Log
 import Namespace
 import Observability
 import Projections

@@ -1,6 +1,6 @@
 public import Chunks
 public import Core
-import Log
+import EventLog
 import Observability
 public import Projections
 import Runtime

@@ -1,6 +1,6 @@
 import Chunks
 public import Core
-public import Log
+public import EventLog
 
 /// A position in the bytes of a copied segment, which may be damaged or torn anywhere.
 ///

@@ -1,7 +1,7 @@
 import Chunks
 import CommandLine
 import Disk
-import Log
+import EventLog
 import Projections
 import Runtime
 

@@ -1,7 +1,7 @@
 import Chunks
 import CommandLine
 package import Disk
-package import Log
+package import EventLog
 import Namespace
 package import Observability
 import Projections

@@ -1,8 +1,8 @@
 public import Chunks
 import Core
 public import Disk
+public import EventLog
 import FileInterface
-public import Log
 import Namespace
 public import Observability
 import Projections

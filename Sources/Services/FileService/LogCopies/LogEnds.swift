@@ -1,6 +1,6 @@
 import Chunks
 import Core
-import Log
+import EventLog
 import Observability
 import Runtime
 

@@ -1,6 +1,6 @@
 public import Chunks
 import Core
-public import Log
+public import EventLog
 public import Observability
 public import Runtime
 

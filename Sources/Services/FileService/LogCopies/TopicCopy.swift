@@ -1,6 +1,6 @@
 import Chunks
 import Core
-import Log
+import EventLog
 
 /// A reader of a topic's durable batches, without gaps between their offsets.
 ///

@@ -1,5 +1,5 @@
 import Chunks
-public import Log
+public import EventLog
 import Namespace
 public import Projections
 

@@ -1,5 +1,5 @@
 import Chunks
-import Log
+import EventLog
 import Runtime
 
 /// The queue of stripes that a file or a snapshot has released. Unless another file or snapshot refers to a

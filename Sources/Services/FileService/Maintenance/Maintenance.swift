@@ -1,7 +1,7 @@
 import Core
 import Damage
+public import EventLog
 import FileInterface
-public import Log
 import Namespace
 import Runtime
 

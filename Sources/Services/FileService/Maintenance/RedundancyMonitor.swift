@@ -4,8 +4,8 @@ import Core
 import Damage
 import Database
 import Disk
+import EventLog
 import FileInterface
-import Log
 import Namespace
 import Observability
 import Projections

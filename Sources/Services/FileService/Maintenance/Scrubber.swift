@@ -3,8 +3,8 @@ import Core
 import Damage
 import Database
 import Disk
+import EventLog
 import FileInterface
-import Log
 public import Namespace
 import Observability
 import Runtime

@@ -4,8 +4,8 @@ package import Core
 import Damage
 package import Database
 import Disk
+package import EventLog
 import FileInterface
-package import Log
 import Namespace
 import Projections
 import Runtime

@@ -1,8 +1,8 @@
 import Core
 import Disk
+import EventLog
 import KafkaProtocol
 import KafkaTestKit
-import Log
 import TestKit
 import Testing
 

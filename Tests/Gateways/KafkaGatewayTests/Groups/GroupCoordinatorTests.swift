@@ -1,7 +1,7 @@
 import Core
 import Disk
+import EventLog
 import KafkaProtocol
-import Log
 import Observability
 import Runtime
 import TestKit

@@ -1,9 +1,9 @@
 import Core
 import Crypto
+import EventLog
 import Identity
 import KafkaProtocol
 import KafkaTestKit
-import Log
 import Testing
 
 @testable import KafkaGateway

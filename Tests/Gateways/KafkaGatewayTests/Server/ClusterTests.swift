@@ -1,8 +1,8 @@
 import Core
+import EventLog
 import KafkaGateway
 import KafkaProtocol
 import KafkaTestKit
-import Log
 import Runtime
 import TestKit
 import Testing

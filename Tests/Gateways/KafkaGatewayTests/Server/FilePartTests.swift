@@ -1,8 +1,8 @@
 import Core
+import EventLog
 import KafkaGateway
 import KafkaProtocol
 import KafkaTestKit
-import Log
 import Testing
 
 /// With `sendsFiles`, records of the last minute go from the page cache to the socket, without being read.

@@ -1,9 +1,9 @@
 import Core
 import Disk
+import EventLog
 import KafkaGateway
 import KafkaProtocol
 import KafkaTestKit
-import Log
 import Observability
 import Runtime
 import TestKit

@@ -1,7 +1,7 @@
 import Core
 import Disk
+import EventLog
 import KafkaGateway
-import Log
 import Runtime
 import TestKit
 import Testing

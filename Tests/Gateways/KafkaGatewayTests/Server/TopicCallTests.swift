@@ -1,7 +1,7 @@
 import Core
+import EventLog
 import KafkaProtocol
 import KafkaTestKit
-import Log
 import Runtime
 import Testing
 

@@ -2,7 +2,7 @@ import Core
 import Database
 import Disk
 import DomainTestKit
-import Log
+import EventLog
 import Needles
 import Projections
 import Runtime

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 
 /// A Kafka cluster, whose transactional IDs are numbers. Like Apache Kafka, it responds to a commit before it writes the markers.
 final class SimulatedKafka {

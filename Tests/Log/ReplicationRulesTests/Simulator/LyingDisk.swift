@@ -1,4 +1,4 @@
-import Log
+import EventLog
 import LogReplication
 
 /// The harm that a disk does to synced bytes while its node is off.

@@ -1,4 +1,4 @@
-import Log
+import EventLog
 import LogReplication
 
 /// A mistake of the simulated nodes or of their etcd, which shows that the simulator notices when a rule is broken.

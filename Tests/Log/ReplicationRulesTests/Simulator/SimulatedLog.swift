@@ -1,4 +1,4 @@
-import Log
+import EventLog
 import LogReplication
 
 /// A record that a leader has written. Its identity stands for its bytes.

@@ -2,8 +2,8 @@ import AccountsDomain
 import Database
 import Disk
 import DomainTestKit
+import EventLog
 import Foundation
-import Log
 import Runtime
 import SimulatedDisk
 import TestKit

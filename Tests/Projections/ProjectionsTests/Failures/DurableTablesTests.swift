@@ -8,7 +8,7 @@ import SimulatedDisk
 import TestKit
 import Testing
 
-@testable import Log
+@testable import EventLog
 @testable import Projections
 
 /// Tables commit only events that are durable in the log. Tables that an earlier release left ahead are rebuilt.

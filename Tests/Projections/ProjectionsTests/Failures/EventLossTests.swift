@@ -8,7 +8,7 @@ import Runtime
 import TestKit
 import Testing
 
-@testable import Log
+@testable import EventLog
 @testable import Projections
 
 extension EngineFixture {

@@ -2,8 +2,8 @@ import AccountsDomain
 import Core
 import Database
 import DomainTestKit
+import EventLog
 import Foundation
-import Log
 import Runtime
 import TestKit
 import Testing

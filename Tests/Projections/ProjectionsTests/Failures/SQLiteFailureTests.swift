@@ -2,8 +2,8 @@ import AccountsDomain
 import Core
 import Database
 import Disk
+import EventLog
 import Foundation
-import Log
 import Protobuf
 import Runtime
 import TestKit

@@ -3,7 +3,7 @@ import Core
 import Database
 import Disk
 import DomainTestKit
-import Log
+import EventLog
 import Observability
 import Runtime
 import SimulatedDisk

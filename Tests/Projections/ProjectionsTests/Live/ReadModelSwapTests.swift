@@ -2,7 +2,7 @@ import AccountsDomain
 import Core
 import Database
 import DomainTestKit
-import Log
+import EventLog
 import Observability
 import Runtime
 import TestKit

@@ -1,7 +1,7 @@
 import AccountsDomain
 import Database
 import DomainTestKit
-import Log
+import EventLog
 import Testing
 
 @testable import Projections

@@ -1,5 +1,5 @@
 import Database
-import Log
+import EventLog
 import Runtime
 import TestKit
 import Testing

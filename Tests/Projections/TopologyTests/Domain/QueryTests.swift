@@ -1,7 +1,7 @@
 import Core
 import Database
 import DomainTestKit
-import Log
+import EventLog
 import Projections
 import Protobuf
 import Runtime

@@ -1,8 +1,8 @@
 import Chunks
 import Core
 import Disk
+import EventLog
 import FileInterface
-import Log
 import Namespace
 import Projections
 import Runtime

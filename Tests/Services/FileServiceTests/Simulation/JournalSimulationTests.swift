@@ -1,9 +1,9 @@
 import Chunks
 import Core
 import Disk
+import EventLog
 import FileInterface
 import FilesTestKit
-import Log
 import Namespace
 import Observability
 import Projections
@@ -127,7 +127,7 @@ struct JournalSimulationTests {
         let journal = service.checkpointer.journal
         // A torn entry must not pass for damage because its content looks like the next batch.
         var content = try RecordBatch(
-          [Log.Record(value: ByteBuffer())], at: journal.partition.nextOffset.advanced(by: 1)
+          [.init(value: ByteBuffer())], at: journal.partition.nextOffset.advanced(by: 1)
         ).bytes
         content.append(repeating: UInt8(step), count: length + step)
         tree[name] = content

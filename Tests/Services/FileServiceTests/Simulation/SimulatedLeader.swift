@@ -1,7 +1,7 @@
 import Core
 import Disk
+import EventLog
 import FileInterface
-import Log
 import Namespace
 import Observability
 import Projections

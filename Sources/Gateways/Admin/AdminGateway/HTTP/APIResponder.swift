@@ -1,9 +1,9 @@
 import CommandLine
 import Core
+public import EventLog
 public import HTTP
 public import HTTPServer
 import JSON
-public import Log
 public import Observability
 public import Runtime
 

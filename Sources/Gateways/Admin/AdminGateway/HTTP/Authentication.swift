@@ -1,6 +1,6 @@
 import CommandLine
+public import EventLog
 public import HTTPServer
-public import Log
 public import Observability
 public import Runtime
 

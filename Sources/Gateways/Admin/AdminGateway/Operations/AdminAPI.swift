@@ -1,8 +1,8 @@
 public import CommandLine
 public import Core
+import EventLog
 import HTTP
 public import JSON
-import Log
 public import Observability
 public import Runtime
 

@@ -1,7 +1,7 @@
 import CommandLine
 import Core
+public import EventLog
 import JSON
-public import Log
 public import Runtime
 
 /// A record of the audit topic. It names a change, and never has its contents.

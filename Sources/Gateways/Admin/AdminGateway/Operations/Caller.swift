@@ -1,6 +1,6 @@
 import CommandLine
 import Crypto
-public import Log
+public import EventLog
 
 /// The right that an operation needs.
 public enum OperationRight: String, Sendable {

@@ -1,8 +1,8 @@
 public import CommandLine
 public import Core
 import Crypto
+import EventLog
 public import JSON
-import Log
 public import Observability
 import Runtime
 

@@ -1,6 +1,6 @@
 public import Core
+public import EventLog
 import JSON
-public import Log
 public import Runtime
 
 /// The values by which a list of topics is filtered and sorted, side by side in memory.

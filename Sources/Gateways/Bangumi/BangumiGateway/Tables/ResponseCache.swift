@@ -1,6 +1,6 @@
 public import Bangumi
 import Capture
-import Log
+import EventLog
 public import Observability
 public import Projections
 public import Runtime

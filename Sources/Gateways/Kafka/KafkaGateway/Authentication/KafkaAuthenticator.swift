@@ -1,8 +1,8 @@
 import Core
 import Crypto
+public import EventLog
 public import Identity
 import KafkaProtocol
-public import Log
 import Runtime
 
 /// Signs Kafka clients in as principals, with their names as users and their tokens as passwords.

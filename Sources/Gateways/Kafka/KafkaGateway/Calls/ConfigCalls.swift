@@ -1,7 +1,7 @@
 import Core
 import Disk
+import EventLog
 import KafkaProtocol
-import Log
 
 /// The calls that read and change settings.
 extension KafkaBroker {

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 
 /// The calls of groups whose partitions the node assigns.
 extension KafkaBroker {

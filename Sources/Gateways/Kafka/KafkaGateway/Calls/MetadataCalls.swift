@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 
 /// The leader and the replicas, which are the same for all partitions.
 private struct Placement {

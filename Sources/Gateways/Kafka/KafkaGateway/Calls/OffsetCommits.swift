@@ -1,5 +1,5 @@
+import EventLog
 import KafkaProtocol
-import Log
 import Runtime
 
 /// A topic in an OffsetCommit or TxnOffsetCommit request.

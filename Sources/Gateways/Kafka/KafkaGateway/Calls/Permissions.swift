@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 import Observability
 
 /// Operations of Kafka's access control, which responses list as bits.

@@ -1,7 +1,7 @@
 import Core
 import Disk
+import EventLog
 import KafkaProtocol
-import Log
 
 /// Limits the partitions that one request creates or deletes. The first topic is always admitted.
 private struct PartitionAllowance {

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 
 /// A setting of topics by its name in Kafka.
 struct TopicConfig: Sendable {

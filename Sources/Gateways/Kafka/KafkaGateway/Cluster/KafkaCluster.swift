@@ -1,6 +1,6 @@
 public import Core
+import EventLog
 import KafkaProtocol
-import Log
 
 /// The cluster to which a broker belongs.
 public protocol KafkaCluster: Sendable {

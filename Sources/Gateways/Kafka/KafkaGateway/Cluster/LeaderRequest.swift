@@ -1,6 +1,6 @@
 public import Core
+import EventLog
 import KafkaProtocol
-import Log
 
 /// A change that clients may ask of any broker, and that only the leader can make. The broker that the client has asked checks its
 /// rights.

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 import Runtime
 
 /// The state of a client's connection that the calls use.

@@ -1,5 +1,5 @@
 import Core
-import Log
+import EventLog
 import Runtime
 
 /// The records of a Fetch response that go from their segment files to the socket by `sendfile`.

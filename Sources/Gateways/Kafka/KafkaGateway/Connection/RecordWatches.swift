@@ -1,4 +1,4 @@
-import Log
+import EventLog
 import Runtime
 
 /// The partitions at whose ends a connection waits for records. The watches of a fetch session outlast its requests, so that a fetch costs

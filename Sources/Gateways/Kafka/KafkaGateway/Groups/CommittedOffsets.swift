@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 
 /// A partition as Kafka's clients name it. It need not exist.
 struct TopicPartition: Hashable, Sendable {

@@ -1,6 +1,6 @@
 import Core
+public import EventLog
 import KafkaProtocol
-public import Log
 import Runtime
 
 /// The position of a consumer of the log, or of one of Kafka's consumer groups, in one partition.

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 import Runtime
 
 /// Groups whose partitions the coordinator assigns.

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 
 extension ClassicGroup {
   /// The topics to which members subscribe; nil if the members are no consumers, or their subscription is unreadable.

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 import Runtime
 
 /// The accounting of groups in `CoordinatorMemory`. Sizes are estimates that include the overhead of collections.

@@ -1,6 +1,6 @@
 import Core
+import EventLog
 import KafkaProtocol
-import Log
 import Runtime
 
 /// Groups whose partitions the coordinator assigns, as they are stored in `__consumer_offsets`. Targets are not stored: they are

@@ -1,5 +1,5 @@
 import Database
-public import Log
+public import EventLog
 public import Observability
 public import Projections
 public import Runtime

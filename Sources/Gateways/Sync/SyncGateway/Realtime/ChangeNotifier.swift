@@ -1,7 +1,7 @@
 import Core
 import Crypto
 import Database
-import Log
+import EventLog
 import Observability
 public import Projections
 public import Sync

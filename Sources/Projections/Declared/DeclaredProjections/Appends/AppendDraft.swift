@@ -1,7 +1,7 @@
 import Core
 import Database
 import EventFields
-import Log
+import EventLog
 import Projections
 import Publishing
 

@@ -2,7 +2,7 @@ import Core
 import Database
 import Declarations
 import EventFields
-import Log
+import EventLog
 import Projections
 import Publishing
 import Runtime

@@ -1,7 +1,7 @@
 import Core
 import Declarations
 import EventFields
-import Log
+import EventLog
 import Projections
 public import Publishing
 import Runtime

@@ -1,7 +1,7 @@
 package import Core
 import Crypto
 import Database
-import Log
+import EventLog
 import Projections
 import Publishing
 

@@ -1,7 +1,7 @@
 import Core
 import Crypto
 import Disk
-package import Log
+package import EventLog
 package import Projections
 import Protobuf
 import Runtime

@@ -2,7 +2,7 @@ import Core
 import Database
 import Declarations
 import Disk
-public import Log
+public import EventLog
 import Observability
 import Projections
 import Protobuf

@@ -1,7 +1,7 @@
 public import Core
 public import Database
 import Declarations
-public import Log
+public import EventLog
 public import Projections
 import Protobuf
 import Publishing

@@ -1,7 +1,7 @@
 public import Capture
 public import Core
 public import Database
-public import Log
+public import EventLog
 public import Projections
 
 /// Bangumi's tables on the log.

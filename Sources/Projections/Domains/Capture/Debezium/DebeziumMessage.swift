@@ -1,8 +1,8 @@
 public import CBOR
 public import Core
 import Crypto
+import EventLog
 import JSON
-import Log
 import Projections
 
 /// The messages that Debezium's MySQL connector sends for a change, in JSON without schemas.

@@ -1,4 +1,4 @@
-public import Log
+public import EventLog
 public import Projections
 
 /// The events of a domain on captured tables, each once the tables contain it, for a `Consumer`.

@@ -1,6 +1,6 @@
 import Core
 import Database
-import Log
+import EventLog
 import Observability
 import Protobuf
 import Runtime

@@ -1,5 +1,5 @@
 import Database
-import Log
+import EventLog
 import Runtime
 
 /// The destination of a command processor's batches: the domain's topic (`TopicWriter`), or its journal

@@ -1,5 +1,5 @@
 package import Core
-package import Log
+package import EventLog
 import Observability
 package import Protobuf
 import Runtime

@@ -1,4 +1,4 @@
-public import Log
+public import EventLog
 
 /// A partition to which a domain appends its events. It holds what differs between a single node and a cluster.
 public protocol PartitionAppender: Sendable {

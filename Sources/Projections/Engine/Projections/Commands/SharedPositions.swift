@@ -1,6 +1,6 @@
 import Core
 import Database
-import Log
+import EventLog
 import Runtime
 
 /// The positions of tables in PostgreSQL that other nodes write. One query serves all partitions.

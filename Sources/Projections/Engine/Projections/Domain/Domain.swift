@@ -1,6 +1,6 @@
 public import Core
 public import Database
-import Log
+import EventLog
 public import Protobuf
 import Runtime
 

@@ -1,6 +1,6 @@
 public import Database
 public import Disk
-public import Log
+public import EventLog
 public import Runtime
 
 /// An error of the projection engine.

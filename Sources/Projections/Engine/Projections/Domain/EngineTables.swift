@@ -1,6 +1,6 @@
 package import Core
 package import Database
-public import Log
+public import EventLog
 
 /// The offset of the next event in each partition.
 public typealias Positions = [PartitionID: Int64]

@@ -1,5 +1,5 @@
 import Core
-public import Log
+public import EventLog
 import Protobuf
 
 extension EventLog {

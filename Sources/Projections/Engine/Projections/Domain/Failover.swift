@@ -1,4 +1,4 @@
-public import Log
+public import EventLog
 public import Runtime
 
 /// Timeouts for requests while a cluster changes its leader.

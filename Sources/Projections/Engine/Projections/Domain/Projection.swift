@@ -1,5 +1,5 @@
 public import Database
-public import Log
+public import EventLog
 
 /// A read model of one topic: tables, and how each event changes them.
 ///

@@ -1,5 +1,5 @@
 import Core
-public import Log
+public import EventLog
 public import Protobuf
 
 /// The events of one domain, as an enumeration of the messages under Schemas/events. Old versions of an event

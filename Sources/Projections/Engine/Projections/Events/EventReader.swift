@@ -1,6 +1,6 @@
 package import Core
+import EventLog
 import Glibc
-import Log
 import Protobuf
 
 /// A decoder of log records into domain events. It stops at an undecodable record instead of skipping it,

@@ -1,6 +1,6 @@
 import Core
 public import Database
-public import Log
+public import EventLog
 import Protobuf
 public import Runtime
 

@@ -1,7 +1,7 @@
 import Core
 import Database
 import Disk
-import Log
+import EventLog
 import Protobuf
 import Runtime
 

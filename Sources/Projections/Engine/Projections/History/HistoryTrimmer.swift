@@ -1,4 +1,4 @@
-public import Log
+public import EventLog
 import Observability
 public import Runtime
 

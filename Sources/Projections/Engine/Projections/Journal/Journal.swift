@@ -1,6 +1,6 @@
 import Core
 import Database
-public import Log
+public import EventLog
 import Runtime
 
 /// The journal of a domain: a private topic that takes each batch of commands in one record. The events are *flushed* to the domain's

@@ -1,5 +1,5 @@
 public import Core
-public import Log
+public import EventLog
 
 /// A record of a domain's journal: the events of one batch of commands, and the attachments of these commands.
 public struct JournalEntry: Sendable {

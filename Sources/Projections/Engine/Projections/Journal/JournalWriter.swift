@@ -1,6 +1,6 @@
 import Core
 import Database
-import Log
+import EventLog
 import Runtime
 
 /// A writer that appends each batch to a `Journal`, and leaves the transaction open for the next batches. A

@@ -1,6 +1,6 @@
 import Core
 import Database
-import Log
+import EventLog
 import Runtime
 
 /// The current tables of a running projection with their positions. They can be swapped for another

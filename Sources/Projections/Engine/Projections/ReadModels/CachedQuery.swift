@@ -1,4 +1,4 @@
-import Log
+import EventLog
 import Runtime
 
 /// The result of a query that a periodic job repeats. The query runs again only after its domain has changed, so an idle node wakes

@@ -1,6 +1,6 @@
 public import Core
 public import Database
-public import Log
+public import EventLog
 import Runtime
 
 /// A running domain: it processes commands, and serves queries and change feeds.

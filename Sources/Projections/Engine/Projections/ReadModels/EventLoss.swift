@@ -1,7 +1,7 @@
 import Core
 import Database
 import Disk
-public import Log
+public import EventLog
 
 /// Events that a projection has applied, or needs, and that its log does not have any more. The tables may be the
 /// only copy of their effects, so only an operator may replace them.

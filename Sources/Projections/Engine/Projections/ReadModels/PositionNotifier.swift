@@ -1,4 +1,4 @@
-public import Log
+public import EventLog
 package import Runtime
 import Synchronization
 

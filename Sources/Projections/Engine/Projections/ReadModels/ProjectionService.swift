@@ -1,5 +1,5 @@
 public import Database
-public import Log
+public import EventLog
 import Observability
 import Runtime
 

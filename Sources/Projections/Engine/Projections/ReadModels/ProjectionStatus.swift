@@ -1,5 +1,5 @@
 import Database
-public import Log
+public import EventLog
 package import Observability
 package import Runtime
 

@@ -1,7 +1,7 @@
 public import Database
 import Disk
+import EventLog
 import Glibc
-import Log
 import Observability
 public import Runtime
 

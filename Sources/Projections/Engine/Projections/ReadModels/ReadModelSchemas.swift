@@ -1,6 +1,6 @@
 import Core
 public import Database
-public import Log
+public import EventLog
 public import Runtime
 
 /// Read model storage in a PostgreSQL database: one schema per generation, and one schema for the table of

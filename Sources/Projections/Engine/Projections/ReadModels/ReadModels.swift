@@ -1,5 +1,5 @@
 public import Database
-public import Log
+public import EventLog
 public import Runtime
 
 /// The storage of a node's read models: SQLite files or PostgreSQL schemas. It manages the generations of

@@ -1,6 +1,6 @@
 public import Database
 public import Disk
-public import Log
+public import EventLog
 public import Runtime
 
 /// A replay of the log into new tables. The position is committed with the tables, so an interrupted replay

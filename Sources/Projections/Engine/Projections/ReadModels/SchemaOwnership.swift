@@ -1,6 +1,6 @@
 package import Core
 import Database
-package import Log
+package import EventLog
 import Runtime
 
 /// The topics from which the tables in a schema of PostgreSQL are computed. Unlike a data directory, a schema can outlast its log,

@@ -1,7 +1,7 @@
 import Core
 package import Database
 public import Disk
-import Log
+import EventLog
 package import Observability
 public import Runtime
 

@@ -1,5 +1,5 @@
 package import Database
-import Log
+import EventLog
 package import Runtime
 
 /// Access to tables for the time of one job, apart from a running projection. It serves built-in and declared projections alike.

@@ -1,5 +1,5 @@
 import Core
-public import Log
+public import EventLog
 public import Runtime
 
 /// A reader of the log's directory on disk, which works with or without a running node. Rebuilds use it.

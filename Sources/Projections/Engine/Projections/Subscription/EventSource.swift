@@ -1,6 +1,6 @@
 import Core
 import Disk
-public import Log
+public import EventLog
 import Runtime
 
 /// A source of events: the log of this process, or a log directory on disk. It returns whole batches as

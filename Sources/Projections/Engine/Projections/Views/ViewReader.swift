@@ -1,5 +1,5 @@
 package import Database
-package import Log
+package import EventLog
 package import Runtime
 
 /// A reader of the current tables of a running projection. Its connections are separate from those of the

@@ -1,0 +1,133 @@
+package import ClusterCalls
+import ClusterSettings
+import Database
+import Declarations
+package import DeclaredProjections
+package import Features
+import KafkaGateway
+import NodeTables
+import Observability
+import Projections
+import Publishing
+import Runtime
+
+/// The declared projections. Every node of a cluster serves them.
+package struct DeclaredFeature: NodeFeature {
+  package struct Running: Sendable {
+    package let catalogue: DeclarationRegistry
+    package let erasures: ErasureWorker
+    /// Calls `ErasureWorker.progress(from:)` on another node.
+    package let erasureCalls: PeerMethod<Int, ErasureProgress>
+    fileprivate let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
+
+    func append(_ request: AppendRequest) async -> AppendRequest.Outcome {
+      do {
+        return try await appends.callLeader(request, isRepeatable: request.idempotencyKey != nil).response
+      } catch {
+        return .refused(
+          .init(
+            .unavailable,
+            error.isCertain
+              ? "no leader takes events now" : "it is not known whether the events were appended"))
+      }
+    }
+  }
+
+  package static let name = "declared"
+  package static let loggingModule = ProjectionsFeature.name
+
+  private let configuration: ProjectionsConfiguration
+  private let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
+  private let erasureCalls: PeerMethod<Int, ErasureProgress>
+  /// Nil unless the nodes of a cluster share their tables.
+  private let buildFailures: PeerMethod<String, String>?
+  private var settings = DeclaredSettings()
+
+  package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+    configuration = node.projections
+    appends = PeerMethod("events", context.calls)
+    erasureCalls = PeerMethod("erasure", context.calls)
+    buildFailures = node.sharesTablesInCluster ? PeerMethod("build-failure", context.calls) : nil
+    settings.limits.statementTimeout = configuration.statementTimeout
+    settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
+    settings.stopsAtUnknownTypes = configuration.unknownTypes == .stop
+    settings.compiledProjections = Set(try Features.projections.map(\.name))
+    settings.reserved = node.reservedNames
+  }
+
+  package func start(_ scope: FeatureScope) async throws -> Running {
+    let (log, engine) = (
+      try await scope.need(LogFeature.self), try await scope.need(ProjectionsFeature.self).engine
+    )
+    try await scope.waitForLog()
+    var settings = settings
+    if let buildFailures {
+      settings.fetchBuildFailure = { [router = scope.context.calls] name in
+        guard let leader = router.leader else { return nil }
+        return try? await buildFailures.call(name.text, on: leader, within: .seconds(2))
+      }
+    }
+    if let transfer = try await scope.need(ProjectionsFeature.self).snapshots {
+      settings.fetchSnapshot = { revision, isRequired, check in
+        try await transfer.fetch(
+          revision.name, version: revision.number, of: revision.topics, for: engine,
+          isRequired: isRequired, check: check)
+      }
+    }
+    let loop = try EventLoop.start(name: "declarations", pool: scope.loops.pool, time: scope.time)
+    let catalogue = DeclarationRegistry(
+      settings, log: log, engine: engine, on: loop, logger: scope.logger, registry: scope.metrics)
+    scope.onStop { _ in
+      await catalogue.close()
+      await loop.shutdown()
+    }
+    await catalogue.start()
+    scope.provide(catalogue as any TableRegistry)
+    let erasures = ErasureWorker(catalogue) { [weak features = scope.features] in
+      try await ConsumerList.groupOffsets(in: $0, of: log, broker: features?.started(KafkaFeature.self))
+    }
+    let running = Running(
+      catalogue: catalogue, erasures: erasures, erasureCalls: erasureCalls, appends: appends)
+    guard scope.isServing else { return running }
+    erasureCalls.serve { [weak erasures = running.erasures] first, _ in
+      await erasures?.progress(from: max(0, first))
+    }
+    scope.onStop { await erasureCalls.close(by: $0) }
+    scope.spawn(on: loop) { await erasures.run() }
+    scope.spawn(on: loop) { await catalogue.run() }
+    scope.spawn(on: loop) { await catalogue.sampleLags() }
+    let folder = try await scope.need(SettingsFeature.self).folder
+    // Topics that a file creates must not precede those of the configuration, which the leader's earlier steps create.
+    try await scope.whenLeading {
+      await catalogue.waitUntilOpen()
+      folder.lead(scope, with: catalogue) { try configuration.eventSchemas() }
+      scope.every(.seconds(1), "declaration-folder", after: .zero, on: loop) { try await folder.scan() }
+    }
+    try await appends.start(scope) { request, _ in try await catalogue.append(request) }
+    try await buildFailures?.start(scope) { [weak catalogue] name, _ in catalogue?.buildFailure(of: name) }
+    scope.health.state = health(of: running)
+    scope.reportHealth { health(of: running) }
+    return running
+  }
+
+  /// One user's mistake is no reason to take a node out of service, unless the operator says so.
+  private func health(of running: Running) -> HealthState {
+    var reasons = running.catalogue.failure.map { ["reading the declarations failed: \($0)"] } ?? []
+    var missing = Set(configuration.required)
+    for projection in running.catalogue.projections {
+      for status in projection.statuses {
+        if let failure = status.failure {
+          reasons.append("\(status.isBuild ? "the build of " : "")\(projection.name) has stopped: \(failure)")
+        } else if !status.isBuild {
+          missing.remove(projection.name.text)
+        }
+      }
+      if let warning = projection.warning { reasons.append("\(projection.name): \(warning)") }
+    }
+    reasons += running.erasures.obstacles.map { "an erasure is outstanding for \($0)" }
+    reasons += running.catalogue.losses.values.sorted()
+    reasons += missing.sorted().map { "the required projection \($0) is not running" }
+    let reason = reasons.joined(separator: "; ")
+    return reasons.isEmpty ? .ready : missing.isEmpty ? .degraded(reason: reason) : .notReady(reason: reason)
+  }
+}

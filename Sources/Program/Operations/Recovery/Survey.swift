@@ -1,0 +1,177 @@
+package import Backup
+import Chunks
+import CommandLine
+import Core
+import Disk
+import EventLog
+import Features
+import FileService
+import LogReplication
+import Membership
+package import Node
+import Runtime
+
+/// Finds what is left of a node: its data directory, its disks, its backup and the other nodes. It changes nothing.
+package struct Survey: Sendable {
+  package private(set) var remains = Remains()
+  /// For the operator, with a heading such as `disks`.
+  package private(set) var findings: [(subject: String, text: String)] = []
+
+  private let configuration: NodeConfiguration
+  private let backup: Manifest?
+  private let files = LocalFileSystem()
+  private var isLogReadable = true
+
+  package init(of configuration: NodeConfiguration, backup: Manifest?) async throws {
+    (self.configuration, self.backup) = (configuration, backup)
+    let data = configuration.dataPath
+    try DataDirectory.requireNodeUser(of: data)
+    let lock = data / DataDirectory.lockName
+    remains.isRunning = try files.exists(lock) && FileLock.holder(files, of: lock) != nil
+    (remains.hasBackup, remains.isOnKafka) = (backup != nil, configuration.isOnKafka)
+    if RestoreTarget.isUnfinished(data) {
+      findings.append(
+        ("data", "\(data) has an unfinished restore; any former content is in its folders aside-N"))
+    } else {
+      try configuration.logDirectories.requireOwnFormat()
+      remains.isMember = try ClusterDirectory(in: data).exists
+      try examineLog()
+    }
+    try await examineDisks()
+    findings.append(
+      (
+        "backup",
+        backup.map { "\($0.id), of a \($0.source)\($0.omissions.isEmpty ? "" : ", incomplete")" } ?? "none"
+      ))
+    if !remains.isRunning { try await examineCluster() }
+  }
+
+  // MARK: The log
+
+  private mutating func examineLog() throws {
+    let (data, path) = (configuration.dataPath, configuration.logDirectories.log)
+    guard try ClusterDirectory(in: data).hasPartitions() else {
+      return findings.append(("data", "\(data) has no log"))
+    }
+    remains.log = .current
+    let (log, topics): (LogDirectory, [TopicDescription])
+    do {
+      log = try LogDirectory(path: path, files: files)
+      topics = try log.topics()
+    } catch {
+      isLogReadable = false
+      return findings.append(("data", "the log in \(data) cannot be read: \(error)"))
+    }
+    var ends: [PartitionID: Int64] = [:]
+    for topic in topics where topic.name != .moments {
+      // A partition that cannot be read may have any number of records. The last step of the recovery reports it.
+      for id in topic.partitions { ends[id] = (try? log.partition(id, of: topic).extent().end.value) ?? .max }
+    }
+    let written = ends.values.filter { $0 != .max }.reduce(0, &+)
+    let state = remains.isRunning ? "; its node is running" : ""
+    findings.append(
+      (
+        "data",
+        "\(data) has a log, to which \(Int(written).counted("record was", "records were")) written\(state)"
+      ))
+    if let partial = try configuration.logDirectories.partialPartitions().first {
+      findings.append(
+        ("", "the log is a cache: the older records of \(partial) are only in the Kafka cluster"))
+    }
+    guard let backup else { return }
+    guard topics.contains(where: { backup.origins.contains("\($0.id)") }) else {
+      // A start on an empty directory creates topics, and records the node's settings.
+      let isUsed = ends.contains { $0.value > 0 && !Self.isWrittenByStart($0.key.topic) }
+      remains.log = isUsed || remains.isMember ? .unrelated : .lost
+      return
+    }
+    // A later timeline has given up those records on purpose, and a running follower may just be behind.
+    if try remains.isRunning || hasTimeline(after: backup) { return }
+    compare(ends, of: topics, with: backup)
+  }
+
+  private func hasTimeline(after backup: Manifest) throws -> Bool {
+    let directory = ClusterDirectory(in: configuration.dataPath)
+    if remains.isMember {
+      return try directory.leadership().epoch >= backup.epoch + Leadership.recoveryEpochs
+    }
+    return try RestoredLog.epoch(of: directory.log, files: files) > backup.epoch
+  }
+
+  private static func isWrittenByStart(_ topic: TopicName) -> Bool {
+    topic.text.hasPrefix("varve.") || topic.text == CopiedTopic.cluster.rawValue
+  }
+
+  private mutating func compare(
+    _ ends: [PartitionID: Int64], of topics: [TopicDescription], with backup: Manifest
+  ) {
+    let names = Dictionary(topics.map { ($0.id, $0.name) }) { first, _ in first }
+    var (lacking, later) = (0, 0)
+    for extent in backup.partitions {
+      // The disks of a single node complete the topics of which they have copies.
+      guard let name = names[extent.topicID], remains.isMember || CopiedTopic(rawValue: name.text) == nil,
+        let end = ends[PartitionID(name, extent.index)], end != .max
+      else { continue }
+      if end < extent.end { lacking &+= Int(extent.end - end) } else { later &+= Int(end - extent.end) }
+    }
+    if lacking > 0 { remains.log = .behindBackup }
+    findings.append(
+      (
+        "",
+        "the log has \(later.counted("record")) from after the backup, and lacks \(lacking) that the backup has"
+      ))
+  }
+
+  // MARK: The disks
+
+  private mutating func examineDisks() async throws {
+    let paths = try configuration.files.diskSettings(data: configuration.dataPath).paths
+    if paths.isEmpty { return findings.append(("disks", "the configuration names no disks")) }
+    let isUnfinished = RestoreTarget.isUnfinished(configuration.dataPath)
+    let found = try await FoundDisks(paths.filter { !isUnfinished || !RestoreTarget.isUnfinished($0.value) })
+    if found.present.isEmpty { return findings.append(("disks", "all are empty, or not mounted")) }
+    remains.disks = relation(of: found)
+    let changes = found.lastChange.map { ", with changes up to \(BackupID(milliseconds: $0).time)" } ?? ""
+    findings.append(("disks", "present: \(found.present.joined(separator: ", "))\(changes)"))
+    if !found.missing.isEmpty {
+      findings.append(("", "empty or not mounted: \(found.missing.joined(separator: ", "))"))
+    }
+  }
+
+  private func relation(of found: FoundDisks) -> Remains.Disks {
+    if found.isOfCluster { return .ofCluster }
+    guard found.hasLogCopy else { return .withoutCopy }
+    guard let backup, !backup.diskOwner.isEmpty, !found.owner.isEmpty, found.owner != backup.diskOwner else {
+      return .continuing
+    }
+    // A restore keeps the ID of the cluster, and gives the node a new one.
+    return found.owner[0] == backup.diskOwner[0] && found.lastChange ?? 0 > backup.time
+      ? .refilled : .unrelated
+  }
+
+  // MARK: The other nodes
+
+  private mutating func examineCluster() async throws {
+    var addresses = remains.log == .lost ? try (backup?.nodes ?? []).map { try HostPort(parsing: $0) } : []
+    if remains.isMember {
+      let directory = ClusterDirectory(in: configuration.dataPath)
+      let (known, stored) = (
+        try directory.leadership(), try ReplicaRecord.read(in: directory.log, files: files)
+      )
+      let names = known.inSync.map { known.roster.name(of: $0.node) }.joined(separator: ", ")
+      let isInSync = isLogReadable && known.inSync.contains { $0.replica == stored?.replica }
+      findings += [
+        (
+          "cluster",
+          "this is \(try directory.node().name), at epoch \(max(stored?.epoch ?? 0, known.epoch)) and version \(known.version)"
+        ),
+        ("", "in sync at that version: \(names); this log is \(isInSync ? "" : "not ")among them"),
+      ]
+      addresses = known.roster.nodes.map(\.address)
+    }
+    if addresses.isEmpty { return }
+    remains.runningPeer = try await TemporaryEventLoop.with { [addresses] loop in
+      await ClusterFounding.firstResponding(of: addresses, on: loop).map { "\($0)" }
+    }
+  }
+}
