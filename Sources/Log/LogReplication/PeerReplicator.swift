@@ -1,4 +1,4 @@
-import Core
+public import Core
 import Crypto
 public import EventLog
 public import LibP2P
@@ -441,5 +441,513 @@ extension EventLog {
   /// The error of a partition that takes no records, unless its state is acceptable.
   package func defect(accepting isAcceptable: (Partition.Status) -> Bool = { _ in false }) -> LogError? {
     partitions.lazy.map(\.status).first { $0.error != nil && !isAcceptable($0) }?.error
+  }
+}
+
+// MARK: Prepare
+
+/// The request by which followers create the partitions of a large topic outside their replication stream.
+/// Nothing depends on its success: a follower that has not prepared the partitions creates them when the
+/// topic is committed.
+extension PeerReplicator {
+  private static let preparationTimeout = Duration.seconds(120)
+
+  public func prepareFollowers(forTopic record: ByteBuffer) async {
+    await loop.run { [self] in
+      await withDiscardingTaskGroup { group in
+        for member in election.known.inSync where member.node != id {
+          group.addTask { await self.prepare(record, whileInSync: member) }
+        }
+      }
+    }
+  }
+
+  private func prepare(_ record: ByteBuffer, whileInSync member: Leadership.Member) async {
+    await withTaskGroup(of: Void.self) { group in
+      group.addTask { await self.prepare(record, on: member.node) }
+      group.addTask { [self] in
+        while !isStopping, election.known.inSync.contains(member), await pause(timing.retry) { continue }
+      }
+      await group.next()
+      group.cancelAll()
+    }
+  }
+
+  private func prepare(_ record: ByteBuffer, on node: PeerID) async {
+    let deadline = now.advanced(by: Self.preparationTimeout)
+    do {
+      try await peers.withStream(to: node, protocol: ReplicationProtocol.prepare) { stream in
+        var request = PrepareMessage()
+        request.topic = record
+        try await stream.send(request, until: deadline)
+        _ = try await stream.receive(until: deadline)
+      }
+    } catch {
+      let name = election.known.roster.name(of: node)
+      logger.debug("partitions not prepared", ["node": .string(name), "cause": .error(error)])
+    }
+  }
+
+  func answerPrepare(_ stream: PeerStream) async throws {
+    guard stream.peer == election.known.leader.node,
+      let request = try await stream.receive(PrepareMessage.self, until: now.advanced(by: timing.blockage))
+    else { return }
+    try await log?.prepareTopic(request.topic) { [self, epoch = election.known.epoch] in
+      status.leadership.epoch > epoch
+    }
+  }
+}
+
+// MARK: Election
+
+extension PeerReplicator {
+  /// Campaigns whenever `election` says so, and leads after a win. Returns when the task is cancelled.
+  func campaignAndLead(_ log: EventLog) async {
+    while !Task.isCancelled {
+      if isSuccessor && !election.known.inSync.contains(election.own) {
+        // A node that has just entered the set learns of that only at its next poll, and the leader asks it
+        // to take over only once.
+        let epoch = election.known.epoch
+        await refresh()
+        if election.known.epoch != epoch { isSuccessor = false }
+      }
+      var action =
+        isStopping ? nil : exchange(&isSuccessor, with: false) ? election.takeOver() : election.tick(now: now)
+      while let current = action.take() {
+        switch current {
+        case .probe:
+          async let opinions = probe(asCandidate: true)
+          let defect = await defect(of: log)
+          action = election.probed(
+            await opinions, ends: log.partitionsByKey.mapValues(\.progress.end), defect: defect,
+            isDamaged: log.defect() != nil, now: now)
+        case .swap(let request):
+          let outcome = await swap(request, failures: election.failures)
+          let before = election.known
+          action = election.swapped(outcome, now: now)
+          noteChange(since: before)
+        case .lead(let leadership, let absent):
+          return await lead(log, leadership, absent: absent)
+        }
+        publish()
+      }
+      let earliest = stream?.lastAppend.advanced(by: timing.electionTimeout) ?? now
+      if !isSuccessor { _ = await electionDue.wait(until: max(earliest, now.advanced(by: timing.retry))) }
+    }
+  }
+
+  private func defect(of log: EventLog) async -> String? {
+    do {
+      try await log.applyCommitted()
+      if let defect = log.defect(accepting: election.known.canLead) {
+        return "this node cannot lead: \(defect)"
+      }
+      // Test a write first, because a winner whose disk is full or hangs would only delay the other nodes.
+      try await log.updateReplica { _ in }
+      return nil
+    } catch {
+      return "this node cannot lead: \(error)"
+    }
+  }
+
+  func swap(_ request: LeadershipSwap, failures: Int) async -> LeadershipSwap.Outcome {
+    do {
+      let current = try await store.swap(request, timeout: timing.requestTimeout(afterFailures: failures))
+      noteStore(failure: nil)
+      return current.map { .differs($0) } ?? .swapped
+    } catch {
+      noteStore(failure: error)
+      return .unknown
+    }
+  }
+
+  private func lead(_ log: EventLog, _ leadership: Leadership, absent: Set<PeerID>) async {
+    hasWon = true
+    // Stop following first, because the ends of the partitions must not change once this node leads.
+    following?.cancel()
+    await following?.value
+    do {
+      guard let record = log.replica, record.epoch < leadership.epoch,
+        record.replica == leadership.leader.replica
+      else {
+        throw ReplicationError("a later leader was elected meanwhile")
+      }
+      try await log.updateReplica { $0.epoch = leadership.epoch }
+      comparison = LogComparison(leadership, standing: log.standing, absent: absent, timing: timing, now: now)
+      // Announce the win, because the other nodes connect as soon as they know the winner.
+      async let announcement = probe(asCandidate: false)
+      try await completeLog(log, epoch: leadership.epoch)
+      let silent = absent.filter { comparison?.hasHeard($0) != true }
+      let term = LeaderTerm(
+        LeaderState(leadership, absent: silent, timing: timing, now: now), log: log, of: self)
+      self.term = term
+      term.state.observe(election.known)
+      await term.run()
+      _ = await announcement
+    } catch {
+      stepDown("\(error)")
+    }
+  }
+
+  // MARK: Probes
+
+  /// Sends the newest `Leadership` to all connected nodes, and returns the opinions of the nodes that respond
+  /// in time.
+  func probe(asCandidate: Bool) async -> [Election.Opinion] {
+    var request = probeMessage(withHighWatermarks: false)
+    request.isCandidate = asCandidate
+    let nodes = peers.connectedPeers.filter { election.known.roster[$0] != nil }
+    return await withTaskGroup(of: Election.Opinion?.self) { [request] group in
+      for node in nodes {
+        // A node that does not respond has no opinion, and `peers` reports the end of its connection.
+        group.addTask { try? await self.probe(node, request) }
+      }
+      group.addTask {
+        _ = await self.pause(self.timing.request); return nil
+      }
+      var opinions: [Election.Opinion] = []
+      let deadline = now.advanced(by: timing.request)
+      for _ in nodes where now < deadline {
+        if let opinion = await group.next() ?? nil { opinions.append(opinion) }
+      }
+      group.cancelAll()
+      return opinions
+    }
+  }
+
+  private func probe(_ node: PeerID, _ request: ProbeMessage) async throws -> Election.Opinion {
+    try await withStream(to: node, protocol: ReplicationProtocol.probe) { stream in
+      try await stream.send(request)
+      let response = try await self.receiveProbe(from: stream)
+      return Election.Opinion(
+        node: node, hasLeader: response.hasLeader, highWatermarks: try .init(response.highWatermarks))
+    }
+  }
+
+  func answerProbe(_ stream: PeerStream) async throws {
+    let request = try await receiveProbe(from: stream)
+    try await stream.send(
+      probeMessage(withHighWatermarks: request.isCandidate), until: now.advanced(by: timing.blockage))
+  }
+
+  private func receiveProbe(from stream: PeerStream) async throws -> ProbeMessage {
+    try requireNode(stream.peer)
+    let message = try await stream.receive(
+      ProbeMessage.self, bytesMaximum: ReplicationProtocol.listBytesMaximum,
+      until: now.advanced(by: timing.blockage))
+    guard let message, try UUID(field: message.cluster) == configuration.cluster else {
+      throw ReplicationError("\(stream.peer) belongs to another cluster")
+    }
+    let value = try Leadership(message.leadership)
+    // Only etcd can tell which generation is current, since either node may have been left behind by a
+    // recovery.
+    guard value.generation == election.known.generation else {
+      throw ReplicationError("\(stream.peer) has another generation")
+    }
+    probedVersions[stream.peer] = value.version
+    noteHint(version: value.version)
+    return message
+  }
+
+  private func probeMessage(withHighWatermarks: Bool) -> ProbeMessage {
+    var message = ProbeMessage()
+    (message.cluster, message.leadership) = (configuration.cluster.field, election.known.message)
+    message.hasLeader =
+      !isStopping && (hasWon || stream.map { now.since($0.lastAppend) < timing.electionTimeout / 2 } == true)
+    if withHighWatermarks, let log {
+      message.highWatermarks = log.partitionsByKey.mapValues(\.progress.highWatermark).positions
+    }
+    return message
+  }
+
+  /// Throws unless the peer is in the roster. The holder of an invitation can connect, but is refused here.
+  func requireNode(_ peer: PeerID) throws {
+    if election.known.roster[peer] == nil { throw ReplicationError("\(peer) is not a node of this cluster") }
+  }
+}
+
+// MARK: Admission
+
+extension PeerReplicator {
+  /// Responds to a node that wants to follow, and sends it the log until the stream fails.
+  func serveFollower(_ connection: PeerStream) async throws {
+    try requireNode(connection.peer)
+    let deadline = now.advanced(by: timing.blockage)
+    guard
+      let follow = try await connection.receive(
+        FollowMessage.self, bytesMaximum: ReplicationProtocol.listBytesMaximum, until: deadline)
+    else { return }
+    let member = Leadership.Member(replica: try UUID(field: follow.replica), node: connection.peer)
+    // A follower has one stream at a time, so an older stream is dead. Its end must be recorded before the
+    // new stream begins.
+    while let old = term?.streams.values.first(where: { $0.node == member.node }), now < deadline {
+      old.close()
+      try await loop.sleep(for: .milliseconds(5))
+    }
+    let states = try follow.states()
+    if term == nil, try refusal(of: member, follow).refusal.isEmpty {
+      comparison?.heard(member, states)
+      electionDue.wake()
+      // The wait is limited. Afterwards the node sends a new request, which includes the partitions that have
+      // healed meanwhile.
+      let end = now.advanced(by: timing.poll)
+      while term == nil && now < end { try await loop.sleep(for: .milliseconds(5)) }
+    }
+    for (key, state) in states where state.isStopped {
+      try await term?.partitions[key]?.stopIfBeyondHealing()
+    }
+    var start = try refusal(of: member, follow)
+    if start.refusal.isEmpty, let term,
+      let stream = admit(member, states, to: term, on: connection, response: &start)
+    {
+      return await stream.run(after: start)
+    }
+    if start.refusal.isEmpty { start.refusal = "it is \(comparisonObstacle ?? "not the leader")" }
+    try await connection.send(start, until: now.advanced(by: timing.blockage))
+  }
+
+  /// Returns the response to a node that wants to follow. Its `refusal` is empty if that node may follow this
+  /// node.
+  private func refusal(of member: Leadership.Member, _ follow: FollowMessage) throws -> StartMessage {
+    var response = StartMessage()
+    let leadership = term?.state.leadership ?? election.known
+    if comparison == nil || leadership.leader.node != id || term?.isLeading == false
+      || follow.epoch > leadership.epoch
+    {
+      response.refusal = "it is not the leader"
+    } else if try UUID(field: follow.cluster) != configuration.cluster {
+      response.refusal = "this node's log belongs to another cluster"
+    } else if try UUID(field: follow.generation) != leadership.generation {
+      response.refusal = "the cluster was recovered without this node; run `varve cluster join` again"
+    } else if leadership.roster[member.node]?.isWitness == true {
+      response.refusal = "this node has joined as a witness, which keeps no log"
+    } else if member.replica == leadership.leader.replica
+      || term?.streams[member.replica].map({ $0.node != member.node }) == true
+      || leadership.inSync.contains(where: { $0.replica == member.replica && $0 != member })
+    {
+      (response.refusal, response.needsNewID) = ("this node's log is a copy of another node's", true)
+    } else if term?.streams[member.replica] != nil {
+      response.refusal = "its former stream to this node has not ended yet"
+    }
+    return response
+  }
+
+  /// The reason why a follower's partition cannot continue from the leader's.
+  private func objection(to state: FollowerPartition, of node: PeerID, _ partition: Partition) -> String? {
+    if state.isStopped { return "this node's \(partition.id) has to heal first" }
+    switch state.relation(to: partition.progress) {
+    case .behind: return nil
+    case .ahead(let shared) where shared >= state.highWatermark: return nil
+    case .ahead where comparison?.hasHeard(node) != true:
+      // Withdrawing the standing forces a comparison of the logs before this node can lead again.
+      log?.withdrawStanding()
+      term?.stepDown(
+        "\(election.known.roster.name(of: node)) has committed records of \(partition.id) that this node lacks"
+      )
+      return "it lacks committed records, and steps down"
+    case .ahead, .contradicts:
+      return
+        "its \(partition.id) differs from this node's in records that were committed. Nothing was changed. "
+        + "Compare the records of both with `varve log export`. If the leader's are right, replace this node with "
+        + "`varve cluster join --replace`; otherwise recover the cluster on this node"
+    }
+  }
+
+  private func admit(
+    _ member: Leadership.Member, _ reported: [PartitionKey: FollowerPartition], to term: LeaderTerm,
+    on connection: PeerStream, response: inout StartMessage
+  ) -> LeaderStream? {
+    drainInbox()
+    let (leadership, states) = (term.state.leadership, reported.filter { term.leftOut[$0.key] == nil })
+    let contradicting = states.filter { key, state in
+      !state.isStopped && term.partitions[key].map { state.relation(to: $0.progress) } == .contradicts
+    }
+    response.contradictions = contradicting.keys.map(\.message)
+    // If the node contradicts the leader in some partition, its report about its other partitions is not
+    // trusted.
+    for (key, state) in contradicting.isEmpty ? states : contradicting {
+      guard let partition = term.partitions[key],
+        let reason = objection(to: state, of: member.node, partition)
+      else { continue }
+      response.refusal = reason
+      return nil
+    }
+    var (ends, truncations) = ([PartitionKey: Int64](), [PartitionKey: Int64]())
+    var starts: [PartitionKey: (start: StreamStart, purgedEnd: Int64)] = [:]
+    for (key, state) in states {
+      let start = StreamStart(follower: state, leader: term.partitions[key]?.progress)
+      (starts[key], ends[key]) = ((start, state.purgedEnd), 0)
+      guard case .at(let offset) = start else { continue }
+      if term.partitions[key] != nil { ends[key] = offset }
+      if offset < state.end && !state.isStopped { truncations[key] = offset }
+    }
+    // A follower may know of a deletion that a new leader has yet to apply. Otherwise a missing partition is
+    // treated as empty.
+    if term.log.acceptsAppends { ends.merge(term.partitions.mapValues { _ in 0 }) { listed, _ in listed } }
+    switch term.state.admit(member, start: ends, now: now) {
+    case .accepted:
+      (response.epoch, response.truncations) = (leadership.epoch, truncations.positions)
+      if term.state.isActive && leadership.inSync.contains(member) { term.state.renewVersion() }
+      let stream = LeaderStream(connection, to: member, starts: starts, in: term)
+      stream.leftOutEnds = reported.filter { states[$0.key] == nil }.mapValues(\.end)
+      return stream
+    case .needsNewID:
+      response.refusal =
+        "this node lacks records that it had acknowledged, so it leaves the in-sync set and catches up"
+      response.needsNewID = true
+    case .later: response.refusal = "it waits for etcd"
+    }
+    return nil
+  }
+}
+
+// MARK: Fetch
+
+/// The one request by which a node gets records that it has lost: for a partition that heals, and for the winner of an election.
+extension PeerReplicator {
+  public func sources(of partition: Partition) -> [CopySource] {
+    guard let key = log?.key(of: partition) else { return [] }
+    let (status, leader) = (status, status.leadership.leader.node)
+    let nodes = status.leadership.roster.dataNodes.map(\.id).filter(status.connected.contains)
+    return (nodes.filter { $0 == leader } + nodes.filter { $0 != leader }).map { node in
+      { @Sendable range in try await self.loop.run { try await self.fetch(range, of: key, from: node) } }
+    }
+  }
+
+  private func fetch(_ range: Range<Int64>, of key: PartitionKey, from node: PeerID) async throws
+    -> PartitionCopy
+  {
+    try await withStream(to: node, protocol: ReplicationProtocol.fetch) { [self] stream in
+      let deadline = now.advanced(by: timing.blockage * 2)
+      try await stream.send(
+        FetchMessage(range, of: key, generation: election.known.generation), until: deadline)
+      guard
+        let response = try await stream.receive(
+          CopyMessage.self, bytesMaximum: ReplicationProtocol.appendBytesMaximum, until: deadline)
+      else { throw ReplicationError("\(election.known.roster.name(of: node)) does not have the partition") }
+      var copy = try PartitionCopy(response)
+      // Check the epoch, because a leader that was replaced does not learn that at once.
+      copy.isAuthoritative =
+        response.hasLeaderEpoch && response.leaderEpoch >= max(election.known.epoch, log?.replica?.epoch ?? 0)
+      return copy
+    }
+  }
+
+  func answerFetch(_ stream: PeerStream) async throws {
+    try requireNode(stream.peer)
+    guard
+      let request = try await stream.receive(
+        FetchMessage.self, bytesMaximum: 1024, until: now.advanced(by: timing.blockage)),
+      try UUID(field: request.generation) == log?.replica?.generation,
+      let partition = log?.partition(try PartitionKey(request.partition))
+    else { return }
+    // A leader may need this very node in order to become active, so its copy is authoritative as soon as it
+    // has compared its log.
+    let epoch = term?.state.leadership.epoch
+    var response = try await partition.copy(of: try request.range()).message
+    if let epoch, term?.isLeading == true, partition.status == .open, partition.damage == nil {
+      response.leaderEpoch = epoch
+    }
+    try await stream.send(response, until: now.advanced(by: timing.blockage * 2))
+  }
+
+  /// Adopts the leader's epochs if the leader has the same last committed batch. The stored epochs are then
+  /// outdated, not the records.
+  func correctEpochs(of partition: Partition, _ key: PartitionKey, in log: EventLog, from leader: PeerID)
+    async throws
+  {
+    let committed = partition.progress.highWatermark
+    let last = max(0, committed - 1)..<committed
+    let own = try await partition.copy(of: last)
+    let other = try await fetch(last, of: key, from: leader)
+    if own.batches.isEmpty || other.batches.isEmpty { return }
+    var (mine, theirs) = (
+      try RecordBatchHeader(parsing: own.batches.readable),
+      try RecordBatchHeader(parsing: other.batches.readable)
+    )
+    mine.leaderEpoch = theirs.leaderEpoch
+    guard mine == theirs, other.progress.lastEpoch > partition.progress.lastEpoch else { return }
+    logger.warning("outdated leader epochs replaced", ["partition": .describing(partition.id)])
+    log.withdrawStanding()
+    try await partition.truncate(to: committed)
+    try await log.record([(partition, other.progress.epochs)])
+  }
+
+  // MARK: After an election
+
+  /// Performs the steps of `comparison`, and returns when the node may lead. The log must not change before the term begins.
+  func completeLog(_ log: EventLog, epoch: Int32) async throws {
+    var hasHealed = false
+    while true {
+      try Task.checkCancellation()
+      guard election.known.epoch == epoch else {
+        throw ReplicationError("a later leader was elected meanwhile")
+      }
+      try await log.applyCommitted()
+      let partitions = log.partitionsByKey.filter { $1.status == .open }
+      switch comparison?.next(partitions.mapValues(\.progress), now: now) ?? .lead {
+      case .lead:
+        // The other nodes are connected now. A partition that is still damaged afterwards is left out.
+        if log.defect() == nil || exchange(&hasHealed, with: true) { return }
+        await log.heal(isUrgent: true)
+      case .stepDown(let reason): throw ReplicationError(reason)
+      case .stop(let key, let committed): try await partitions[key]?.noteLoss(before: committed)
+      case .wait(let reason):
+        if exchange(&comparisonObstacle, with: reason) != reason { publish() }
+        _ = await electionDue.wait(until: now.advanced(by: timing.retry))
+      case .take(let tails, let node):
+        for tail in tails where comparison?.hasHeard(node) == true {
+          if let partition = partitions[tail.partition] {
+            try await take(tail, into: partition, of: log, from: node)
+          }
+        }
+      }
+    }
+  }
+
+  private func take(
+    _ tail: LogComparison.Tail, into partition: Partition, of log: EventLog, from node: PeerID
+  ) async throws {
+    let name = LoggingValue.string(election.known.roster.name(of: node))
+    if tail.shared < tail.end {
+      logger.info(
+        "fetching records that may have been committed",
+        [
+          "partition": .describing(partition.id), "node": name, "from": .int(Int(tail.shared)),
+          "to": .int(Int(tail.end)),
+        ])
+    }
+    try await partition.truncate(beforeBatchAt: tail.shared)
+    while case let own = partition.progress, own.end < tail.end {
+      let copy: PartitionCopy
+      do { copy = try await fetch(own.end..<tail.end, of: tail.partition, from: node) } catch {
+        logger.warning("fetching records failed", ["node": name, "cause": .error(error)])
+        comparison?.forget(node)
+        return
+      }
+      let other = copy.progress
+      if StreamStart(follower: FollowerPartition(own), leader: other) == .reset {
+        if own.end > own.first {
+          try await partition.startOver(because: "no other node has the records that follow its end")
+          throw ReplicationError("\(partition.id) has lost records")
+        }
+        let reset = PartitionReset(start: other.first, purgedEnd: other.purgedEnd, epochs: other.epochs)
+        guard try await log.reset(partition, reset) else {
+          throw ReplicationError("the topic list is copied again")
+        }
+        continue
+      }
+      if copy.batches.isEmpty { break }
+      var update = PartitionUpdate()
+      (update.batches, update.segmentBase, update.highWatermark) = (
+        copy.batches, copy.segmentBase, tail.highWatermark
+      )
+      (update.epochs, update.gaps) = (other.epochs, copy.gaps == .none ? nil : copy.gaps)
+      _ = try await partition.append(update)
+    }
+    var update = PartitionUpdate()
+    (update.highWatermark, update.deletedBefore) = (tail.highWatermark, tail.deletedBefore)
+    let end = try await partition.append(update)
+    comparison?.exhausted(node, tail.partition, at: end)
   }
 }

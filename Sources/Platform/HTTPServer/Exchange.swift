@@ -328,3 +328,398 @@ extension Exchange {
     logger.with(requestID: id).log(level, "request", line)
   }
 }
+
+// MARK: HTTP1
+
+/// The next step of a connection after a request.
+private enum NextStep {
+  /// The client is idle: release the task's memory.
+  case idle
+  case nextRequest
+  /// Close gracefully, after the client has received the response.
+  case close
+  /// Close soon: the server is overloaded, and others wait for the place of this connection.
+  case shed
+  /// Abort, so that the client does not take an incomplete response for a complete one.
+  case abort
+  /// Change to another protocol.
+  case upgrade
+  /// Continue the response without the task of its request.
+  case stream
+  /// The client sent the HTTP/2 preface.
+  case http2
+}
+
+extension Exchange {
+  /// Time without a request after which a client counts as idle.
+  private static let idleTaskNanoseconds: UInt64 = 200_000_000
+  private static let shedLinger = Duration.milliseconds(20)
+
+  /// Serves a connection that starts with HTTP/1.1 or the HTTP/2 preface.
+  ///
+  /// - Returns: the upgrade to another protocol, if the client requested one.
+  static func serve(_ connection: consuming Transport, _ context: HTTPServerContext) async
+    -> ConnectionUpgrade?
+  {
+    let http1 = UnsafeMutablePointer<HTTP1ServerStream>.allocate(capacity: 1)
+    http1.initialize(to: HTTP1ServerStream(connection, context))
+    // Only one task uses it at a time: this one or the child that it awaits.
+    nonisolated(unsafe) let shared = http1
+    var (nextStep, id) = (NextStep.idle, RequestID?.none)
+    while case .idle = nextStep {
+      if let end = await waitForRequest(http1, isFirst: id == nil) {
+        nextStep = end
+        break
+      }
+      // A task keeps the memory of its deepest call until it ends. Requests are served by a child task that
+      // ends when the client becomes idle, so that idle connections use little memory (docs/internals/platform/http-server.md).
+      (nextStep, id) = await withTaskGroup(of: (NextStep, RequestID?).self) { group in
+        group.addTask {
+          await shared.pointee.loop.withTrackedCancellation { await serveUntilIdle(shared) }
+        }
+        return await group.next() ?? (.abort, nil)
+      }
+    }
+    if case .stream = nextStep { nextStep = await streamBody(http1) }
+    return await finish(nextStep, http1, id)
+  }
+
+  @inline(never) private static func streamBody(_ http1: UnsafeMutablePointer<HTTP1ServerStream>) async
+    -> NextStep
+  {
+    // No request follows, so the receive buffer is not needed.
+    http1.pointee.transport.input = ByteBuffer()
+    do {
+      let body = http1.pointee.streamedBody.take()
+      try await body?(ResponseWriter(httpStream: .http1(http1)))
+      try await http1.pointee.finish(trailers: nil)
+      return .close
+    } catch {
+      http1.pointee.context.logger.debug("connection ended", ["cause": .error(error)])
+      return .abort
+    }
+  }
+
+  /// Passes the connection on to the next protocol. Separate from `serve`, whose frame stays allocated while
+  /// a client is idle.
+  @inline(never) private static func finish(
+    _ nextStep: NextStep, _ http1: UnsafeMutablePointer<HTTP1ServerStream>, _ id: RequestID?
+  ) async -> ConnectionUpgrade? {
+    let httpStream = http1.move()
+    http1.deallocate()
+    switch nextStep {
+    case .upgrade:
+      guard let upgradeHandler = httpStream.upgradeHandler, let id else {
+        preconditionFailure("an upgrade has a handler")
+      }
+      let trace = httpStream.current.trace
+      return ConnectionUpgrade(httpStream.transport, id, trace, upgradeHandler)
+    case .http2:
+      let context = httpStream.context
+      await HTTP2Connection.serve(httpStream.transport, context)
+    case .nextRequest, .idle, .close, .shed, .abort, .stream: break
+    }
+    return nil
+  }
+
+  @inline(never) private static func serveUntilIdle(
+    _ http1: UnsafeMutablePointer<HTTP1ServerStream>
+  ) async -> (NextStep, RequestID?) {
+    var exchange = Exchange(.http1(http1), id: http1.pointee.context.ids.next())
+    let nextStep = await LoggingContext.with(http1.pointee.current) { await exchange.serveRequests() }
+    return (nextStep, exchange.id)
+  }
+
+  /// Waits for data from the client.
+  ///
+  /// - Parameter isFirst: the connection is new and has not waited yet.
+  /// - Returns: the way in which the connection ended, or nil when data arrived.
+  private static func waitForRequest(_ http1: UnsafeMutablePointer<HTTP1ServerStream>, isFirst: Bool) async
+    -> NextStep?
+  {
+    let (context, loop) = (http1.pointee.context, http1.pointee.loop)
+    var waited = isFirst ? 0 : min(idleTaskNanoseconds, context.idleNanoseconds)
+    do throws(NetworkError) {
+      do throws(NetworkError) {
+        while true {
+          let deadline = loop.now.advanced(nanoseconds: context.idleNanoseconds - waited)
+          let received = try await http1.pointee.awaitRequest(
+            until: deadline, timeout: context.idleNanoseconds)
+          if let received {
+            if received > 0 { return nil }
+            break
+          }
+          waited = 0
+        }
+      } catch .timedOut {
+        // An idle client is disconnected gracefully.
+      }
+      try await lingerUntilClosed(http1)
+      return .close
+    } catch {
+      return abort(after: error, context)
+    }
+  }
+
+  /// Logs the end of a connection. Only errors of the kernel are warnings; clients may disconnect at any
+  /// time.
+  private static func abort(after error: NetworkError, _ context: HTTPServerContext) -> NextStep {
+    if case .system(let cause) = error {
+      context.logger.warning("connection failed", ["cause": .error(cause)])
+    } else {
+      context.logger.debug("connection ended", ["cause": .error(error)])
+    }
+    return .abort
+  }
+
+  /// The connection, for HTTP/1.1 exchanges only. Callers that mutate it copy the pointer to a constant
+  /// first: Swift 6.3 cannot compile the access through a computed property under ThreadSanitizer.
+  private var http1: UnsafeMutablePointer<HTTP1ServerStream> {
+    guard case .http1(let httpStream) = httpStream else {
+      preconditionFailure("the exchange uses HTTP/1.1")
+    }
+    return httpStream
+  }
+
+  /// Serves requests until the connection becomes idle, closes or changes its protocol.
+  private mutating func serveRequests() async -> NextStep {
+    let http1 = http1
+    let context = http1.pointee.context
+    do throws(NetworkError) {
+      while true {
+        let nextStep = try await serveNext()
+        switch nextStep {
+        case .nextRequest: continue
+        case .idle, .abort, .upgrade, .stream, .http2: return nextStep
+        case .shed:
+          try await Self.lingerUntilClosed(http1, for: Self.shedLinger)
+          return .close
+        case .close:
+          try await Self.lingerUntilClosed(http1)
+          return nextStep
+        }
+      }
+    } catch {
+      return Self.abort(after: error, context)
+    }
+  }
+
+  private mutating func serveNext() async throws(NetworkError) -> NextStep {
+    let http1 = http1
+    switch try await receiveHead() {
+    case .ended: return .close
+    case .idle: return .idle
+    case .http2: return .http2
+    case .failed(let error, let began): return await reject(error, began)
+    case .request(let framing, let began):
+      http1.pointee.activity.markBusy()
+      http1.pointee.begin(request, framing)
+      return await runHandler(began)
+    }
+  }
+
+  // MARK: Receiving
+
+  private enum ReceiveResult {
+    case request(HTTP1Framing, MonotonicInstant)
+    case failed(HTTPError, MonotonicInstant)
+    case ended
+    case idle
+    case http2
+  }
+
+  private mutating func receiveHead() async throws(NetworkError) -> ReceiveResult {
+    let http1 = http1
+    let context = http1.pointee.context
+    var began = http1.pointee.loop.now
+    let timeout = min(Self.idleTaskNanoseconds, context.idleNanoseconds)
+    var (deadline, hasBegun) = (began.advanced(nanoseconds: timeout), false)
+    while true {
+      let preface = prefaceState
+      if preface == .complete { return .http2 }
+      do throws(HTTP1Error) {
+        if preface == .none,
+          let framing = try http1.pointee.parser.next(from: &http1.pointee.transport.input, into: &request)
+        {
+          return .request(framing, began)
+        }
+      } catch {
+        return .failed(error.asHTTPError, began)
+      }
+      // More than empty lines has arrived: a request has begun.
+      if !hasBegun && !http1.pointee.transport.input.isEmpty {
+        hasBegun = true
+        began = http1.pointee.loop.now
+        deadline = began.advanced(nanoseconds: context.headNanoseconds)
+      }
+      do throws(NetworkError) {
+        if hasBegun || !http1.pointee.respondsInline {
+          if try await http1.pointee.transport.receive(until: deadline, yieldsToDraining: !hasBegun) == 0 {
+            return hasBegun ? .failed(HTTP1Error.truncated.asHTTPError, began) : .ended
+          }
+        } else {
+          guard let received = try await http1.pointee.awaitRequest(until: deadline, timeout: timeout)
+          else {
+            return .idle
+          }
+          if received == 0 { return .ended }
+        }
+      } catch .timedOut {
+        return hasBegun ? .failed(Self.headTimedOut, began) : .idle
+      }
+      if !hasBegun { began = http1.pointee.loop.now }
+    }
+  }
+
+  /// The extent to which the input is the HTTP/2 preface, which is allowed only at the start of a connection.
+  private var prefaceState: HTTP2PrefaceDetector {
+    guard http1.pointee.requests == 0, http1.pointee.context.configuration.http2 != nil else { return .none }
+    return HTTP2PrefaceDetector(http1.pointee.transport.input)
+  }
+
+  private static var headTimedOut: HTTPError {
+    HTTPError(408, code: "head_timeout", "the request did not arrive in time", connection: .close)
+  }
+
+  // MARK: Responding
+
+  private mutating func runHandler(_ began: MonotonicInstant) async -> NextStep {
+    let http1 = http1
+    let context = http1.pointee.context
+    id = acceptedID ?? context.ids.next()
+    http1.pointee.current.begin(id, trace: trace)
+    recordForwarding()
+    context.metrics.requestsInFlight.increment()
+    var failure: HTTPError?
+    do throws(HTTPError) {
+      try await context.handler.respond(to: &self)
+      if status == nil { throw .internalFailure(HandlerError.didNotRespond) }
+      if !http1.pointee.hasFinished && http1.pointee.streamedBody == nil {
+        try await http1.pointee.finish(trailers: nil)
+      }
+    } catch {
+      failure = error
+      await sendErrorResponse(error)
+    }
+    if http1.pointee.keepsAlive && !http1.pointee.hasReadBody { await discardBody() }
+    context.metrics.requestsInFlight.decrement()
+    record(began, failure)
+    let nextStep = finishRequest()
+    return nextStep == .close && failure?.status == 503 && failure?.connection == .close ? .shed : nextStep
+  }
+
+  /// Responds to a malformed request.
+  private mutating func reject(_ error: HTTPError, _ began: MonotonicInstant) async -> NextStep {
+    let http1 = http1
+    // The parser may have filled in part of the request.
+    request = HTTPRequestHead()
+    http1.pointee.begin(HTTP1Framing())
+    id = http1.pointee.context.ids.next()
+    http1.pointee.context.metrics.recordRejection(error.code)
+    await sendErrorResponse(error)
+    record(began, error)
+    return finishRequest()
+  }
+
+  /// Discards the rest of the request body, to find the next request.
+  private mutating func discardBody() async {
+    let http1 = http1
+    var left = http1.pointee.context.configuration.unreadBodyBytesMaximum
+    do throws(HTTPError) {
+      while let piece = try await http1.pointee.nextChunk(hasResponded: true) {
+        left -= piece.count
+        if left < 0 { break }
+      }
+    } catch {
+      // The response was sent, so the client only sees the connection close.
+      http1.pointee.context.logger.debug("draining request body failed", ["cause": .error(error)])
+    }
+  }
+
+  /// Resets the state of the request and determines the next step.
+  private mutating func finishRequest() -> NextStep {
+    let http1 = http1
+    let nextStep: NextStep =
+      if http1.pointee.upgradeHandler != nil {
+        .upgrade
+      } else if http1.pointee.streamedBody != nil {
+        .stream
+      } else if http1.pointee.hasFinished {
+        http1.pointee.keepsAlive && http1.pointee.hasReadBody ? .nextRequest : .close
+      } else {
+        .abort
+      }
+    if case .nextRequest = nextStep { http1.pointee.activity.markIdle() }
+    // Release the receive buffer, which holds the request, for reuse.
+    request.fields.removeAll()
+    fields.removeAll()
+    forwarded = nil
+    route = nil
+    status = nil
+    return nextStep
+  }
+
+  /// Closing while the client still sends would cause a reset that can overtake the response: shut down the
+  /// sending side and read until the client closes.
+  @inline(never) private static func lingerUntilClosed(
+    _ http1: UnsafeMutablePointer<HTTP1ServerStream>, for linger: Duration? = nil
+  ) async throws(NetworkError) {
+    let deadline = http1.pointee.loop.deadline(
+      in: linger ?? http1.pointee.context.configuration.timeouts.linger)
+    try await http1.pointee.transport.finishWriting(until: deadline)
+    http1.pointee.transport.input.clear()
+    while try await http1.pointee.transport.receive(until: deadline, yieldsToDraining: true) > 0 {
+      http1.pointee.transport.input.clear()
+    }
+  }
+}
+
+/// A connection that changes to another protocol, such as WebSocket.
+///
+/// It is returned to the function that accepted the connection before the protocol starts, so that an idle
+/// WebSocket does not retain the memory used by the HTTP server.
+final class ConnectionUpgrade {
+  private var transport: Transport?
+  private let id: RequestID
+  private let trace: TraceParent?
+  private let body: @Sendable (consuming Transport) async -> Void
+
+  /// - Parameters:
+  ///   - id: the request that upgraded the connection, for the log.
+  ///   - body: runs the other protocol.
+  init(
+    _ transport: consuming Transport, _ id: RequestID, _ trace: TraceParent?,
+    _ body: @escaping @Sendable (consuming Transport) async -> Void
+  ) {
+    self.transport = consume transport
+    self.id = id
+    self.trace = trace
+    self.body = body
+  }
+
+  /// Runs the other protocol until the connection ends. Must be called only once.
+  func run() async {
+    await LoggingContext.with(requestID: id, trace: trace) {
+      if let transport = transport.take() { await body(transport) }
+    }
+  }
+}
+
+/// The extent to which the first bytes of a connection are the HTTP/2 preface, which is not a valid HTTP/1.1
+/// request.
+enum HTTP2PrefaceDetector {
+  /// Another protocol, or no input.
+  case none
+  /// A proper prefix.
+  case begun
+  case complete
+
+  init(_ input: ByteBuffer) {
+    let preface = HTTP2Session.preface
+    self = input.withReadableBytes { bytes in
+      let count = min(bytes.count, preface.utf8CodeUnitCount)
+      for index in 0..<count where bytes[index] != preface.utf8Start[index] { return .none }
+      return count == preface.utf8CodeUnitCount ? .complete : count == 0 ? .none : .begun
+    }
+  }
+}

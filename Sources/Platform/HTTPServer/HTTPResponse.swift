@@ -1,6 +1,7 @@
 public import Core
 public import HTTP
 public import JSON
+public import Observability
 public import Runtime
 
 /// A complete response.
@@ -65,5 +66,19 @@ public struct HTTPResponse: Sendable {
       self.init(error.status, text: error.explanation + "\n")
     }
     fields.append(error.fields)
+  }
+}
+
+// MARK: Metrics
+
+extension HTTPResponse {
+  /// The metrics for Prometheus.
+  ///
+  /// - Parameter accept: the request's header of that name.
+  public static func metrics(_ registry: MetricRegistry, accept: String) -> HTTPResponse {
+    let format = accept.isEmpty ? .prometheus : ExpositionFormat(accept: accept)
+    var body = ByteBuffer(capacity: 16 << 10)
+    registry.render(format, into: &body)
+    return HTTPResponse(contentType: format.contentType, body: body)
   }
 }

@@ -1,4 +1,4 @@
-import Core
+public import Core
 
 /// A strict pull parser of JSON (RFC 8259) over borrowed bytes: the caller reads the values that it expects.
 ///
@@ -308,5 +308,362 @@ struct JSONNesting {
   mutating func pop() {
     precondition(depth > 0, "no JSON container is open")
     depth &-= 1
+  }
+}
+
+// MARK: Scalars
+
+extension JSONReader {
+  // MARK: Fixed words
+
+  @_lifetime(self: copy self)
+  public mutating func readNull() throws(JSONError) {
+    try expect(.null)
+    try takeValue()
+    try readWord("null")
+  }
+
+  /// Reads `null` and returns true; leaves any other value unread and returns false.
+  @_lifetime(self: copy self)
+  public mutating func readNullIfPresent() throws(JSONError) -> Bool {
+    guard try peek() == .null else { return false }
+    try readNull()
+    return true
+  }
+
+  @_lifetime(self: copy self)
+  public mutating func readBool() throws(JSONError) -> Bool {
+    try expect(.bool)
+    try takeValue()
+    if byte() == UInt8(ascii: "t") {
+      try readWord("true")
+      return true
+    }
+    try readWord("false")
+    return false
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func readWord(_ word: StaticString) throws(JSONError) {
+    let letters = word.utf8Start
+    for index in 0..<word.utf8CodeUnitCount {
+      guard offset < limit else { throw failure(.unexpectedEnd) }
+      guard byte() == letters[index] else { throw failure(.expectedValue) }
+      offset &+= 1
+    }
+  }
+
+  // MARK: The current text
+
+  /// The last key, string or number read. Valid until the next one is read.
+  public var text: String {
+    withText { String(decoding: $0, as: UTF8.self) }
+  }
+
+  /// Compares the last key, string or number read.
+  @inlinable
+  public func textEquals(_ literal: StaticString) -> Bool {
+    textCount == literal.utf8CodeUnitCount && textMatches(literal)
+  }
+
+  /// Compares texts of equal length.
+  @usableFromInline
+  func textMatches(_ literal: StaticString) -> Bool {
+    withText { bytes in
+      let expected = literal.utf8Start
+      var index = 0
+      while index < bytes.count {
+        if bytes[index] != expected[index] { return false }
+        index &+= 1
+      }
+      return true
+    }
+  }
+
+  /// Calls `body` with the UTF-8 of the last key, string or number read: valid, and with escapes decoded. The
+  /// pointer is valid only inside the call.
+  @inline(__always)
+  public func withText<Result, Failure: Error>(
+    _ body: (UnsafeRawBufferPointer) throws(Failure) -> Result
+  ) throws(Failure) -> Result {
+    if textIsDecoded {
+      return try scratch.withReadableBytes { (bytes) throws(Failure) in try body(bytes) }
+    }
+    return try body(UnsafeRawBufferPointer(start: base + textOffset, count: textCount))
+  }
+
+  // MARK: Strings
+
+  @_lifetime(self: copy self)
+  public mutating func readString() throws(JSONError) -> String {
+    try readText()
+    return text
+  }
+
+  /// Reads a string as the current text, without making a `String`.
+  @_lifetime(self: copy self)
+  public mutating func readText() throws(JSONError) {
+    try expect(.string)
+    try takeValue()
+    try scanString(keeping: true)
+  }
+
+  /// Reads a string and appends its UTF-8 to `buffer`.
+  @_lifetime(self: copy self)
+  public mutating func readString(into buffer: inout ByteBuffer) throws(JSONError) {
+    try readText()
+    withText { buffer.append($0) }
+  }
+
+  /// Reads the string whose opening quote is next. When `keeping`, it becomes the current text.
+  @_lifetime(self: copy self)
+  mutating func scanString(keeping: Bool) throws(JSONError) {
+    let start = offset &+ 1
+    offset = JSONScan.endOfPlain(base, from: start, limit: limit)
+    textIsDecoded = false
+    if offset == limit || byte() != UInt8(ascii: "\"") { try scanRemainder(of: start, keeping: keeping) }
+    let length = offset &- start
+    if length > limits.stringBytesMaximum { throw failure(.stringTooLong, at: start &- 1) }
+    textOffset = start
+    textCount = textIsDecoded ? scratch.count : length
+    if limits.limitsMarks, length > CombiningMarks.runMaximum, CombiningMarks.exceedLimit(in: text) {
+      throw failure(.tooManyMarks, at: start &- 1)
+    }
+    offset &+= 1
+  }
+
+  /// Scans the remainder of a string that is not plain ASCII, up to its closing quote.
+  @_lifetime(self: copy self)
+  private mutating func scanRemainder(of start: Int, keeping: Bool) throws(JSONError) {
+    var copied = start  // start of what is not in `scratch` yet
+    while true {
+      guard offset < limit else { throw failure(.unexpectedEnd) }
+      let next = byte()
+      if next >= 0x80 {
+        let length = JSONScan.lengthOfMultibyte(base, at: offset, limit: limit)
+        if length == 0 { throw failure(.invalidUTF8) }
+        offset &+= length
+        if offset < limit && byte() >= 0x80 { continue }
+      } else if next == UInt8(ascii: "\\") {
+        if keeping {
+          if !textIsDecoded {
+            textIsDecoded = true
+            scratch.clear()
+          }
+          scratch.append(UnsafeRawBufferPointer(start: base + copied, count: offset - copied))
+        }
+        let scalar = try scanEscape()
+        if keeping {
+          append(scalar)
+          copied = offset
+        }
+      } else if next == UInt8(ascii: "\"") {
+        if textIsDecoded {
+          scratch.append(UnsafeRawBufferPointer(start: base + copied, count: offset - copied))
+        }
+        return
+      } else {
+        throw failure(.controlCharacter)
+      }
+      offset = JSONScan.endOfPlain(base, from: offset, limit: limit)
+    }
+  }
+
+  /// Reads the escape whose backslash is next.
+  @_lifetime(self: copy self)
+  private mutating func scanEscape() throws(JSONError) -> UInt32 {
+    let start = offset
+    offset &+= 1
+    guard offset < limit else { throw failure(.unexpectedEnd) }
+    let letter = byte()
+    offset &+= 1
+    switch letter {
+    case UInt8(ascii: "\""), UInt8(ascii: "\\"), UInt8(ascii: "/"): return UInt32(letter)
+    case UInt8(ascii: "b"): return 0x08
+    case UInt8(ascii: "f"): return 0x0c
+    case UInt8(ascii: "n"): return 0x0a
+    case UInt8(ascii: "r"): return 0x0d
+    case UInt8(ascii: "t"): return 0x09
+    case UInt8(ascii: "u"): break
+    default: throw failure(.badEscape, at: start)
+    }
+    let unit = try scanHex(of: start)
+    guard unit & 0xf800 == 0xd800 else { return unit }
+    // The high surrogate must come first, and the low one right after it.
+    guard unit < 0xdc00 else { throw failure(.loneSurrogate, at: start) }
+    guard limit - offset >= 2 else { throw failure(.unexpectedEnd, at: limit) }
+    guard byte() == UInt8(ascii: "\\"), (base + offset + 1).load(as: UInt8.self) == UInt8(ascii: "u") else {
+      throw failure(.loneSurrogate, at: start)
+    }
+    offset &+= 2
+    let second = try scanHex(of: offset - 2)
+    guard second & 0xfc00 == 0xdc00 else { throw failure(.loneSurrogate, at: start) }
+    return 0x10000 + (unit & 0x3ff) << 10 + second & 0x3ff
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func scanHex(of start: Int) throws(JSONError) -> UInt32 {
+    guard limit - offset >= 4 else { throw failure(.unexpectedEnd, at: limit) }
+    var value: UInt32 = 0
+    for _ in 0..<4 {
+      let digit: UInt8
+      switch byte() {
+      case let letter where letter &- UInt8(ascii: "0") < 10: digit = letter - UInt8(ascii: "0")
+      case let letter where (letter | 0x20) &- UInt8(ascii: "a") < 6:
+        digit = (letter | 0x20) - UInt8(ascii: "a") + 10
+      default: throw failure(.badEscape, at: start)
+      }
+      value = value << 4 | UInt32(digit)
+      offset &+= 1
+    }
+    return value
+  }
+
+  /// Appends the UTF-8 of a scalar value to `scratch`.
+  @_lifetime(self: copy self)
+  private mutating func append(_ scalar: UInt32) {
+    func last(_ shift: UInt32) -> UInt8 { UInt8(truncatingIfNeeded: scalar >> shift) & 0x3f | 0x80 }
+    switch scalar {
+    case ..<0x80:
+      scratch.append(UInt8(scalar))
+    case ..<0x800:
+      scratch.append(0xc0 | UInt8(scalar >> 6))
+      scratch.append(last(0))
+    case ..<0x10000:
+      scratch.append(0xe0 | UInt8(scalar >> 12))
+      scratch.append(last(6))
+      scratch.append(last(0))
+    default:
+      scratch.append(0xf0 | UInt8(scalar >> 18))
+      scratch.append(last(12))
+      scratch.append(last(6))
+      scratch.append(last(0))
+    }
+  }
+
+  // MARK: Numbers
+
+  /// Reads a number as digits and power of ten, and its text as the current text.
+  @_lifetime(self: copy self)
+  public mutating func readDecimal() throws(JSONError) -> JSONDecimal {
+    try expect(.number)
+    try takeValue()
+    var decimal = JSONDecimal()
+    let end = decimal.scan(base, from: offset, limit: limit)
+    if end < 0 {
+      let wrong = -(end + 1)
+      throw failure(wrong == limit ? .unexpectedEnd : .badNumber, at: wrong)
+    }
+    if end - offset > limits.numberBytesMaximum { throw failure(.numberTooLong) }
+    (textOffset, textCount, textIsDecoded) = (offset, end - offset, false)
+    offset = end
+    return decimal
+  }
+
+  /// Reads a number that is written as an integer and fits the type.
+  @inlinable
+  @_lifetime(self: copy self)
+  public mutating func readInteger<Integer: FixedWidthInteger>(
+    _ type: Integer.Type = Integer.self
+  ) throws(JSONError) -> Integer {
+    let (magnitude, isNegative) = try readMagnitude()
+    if !isNegative {
+      if let value = Integer(exactly: magnitude) { return value }
+    } else if magnitude <= Int64.min.magnitude {
+      if let value = Integer(exactly: Int64(truncatingIfNeeded: 0 &- magnitude)) { return value }
+    }
+    throw outOfRange()
+  }
+
+  /// Reads a number that is written as an integer of at most 64 bits and a sign.
+  @usableFromInline
+  @_lifetime(self: copy self)
+  mutating func readMagnitude() throws(JSONError) -> (magnitude: UInt64, isNegative: Bool) {
+    let decimal = try readDecimal()
+    guard decimal.isIntegerLiteral else { throw failure(.notAnInteger, at: textOffset) }
+    guard decimal.exponent == 0, decimal.isExact else { throw outOfRange() }
+    return (decimal.digits, decimal.isNegative)
+  }
+
+  @usableFromInline
+  func outOfRange() -> JSONError { failure(.numberOutOfRange, at: textOffset) }
+
+  /// Reads a number as the nearest double. One too large for any is refused; one too small is zero.
+  @_lifetime(self: copy self)
+  public mutating func readDouble() throws(JSONError) -> Double {
+    let decimal = try readDecimal()
+    if let value = decimal.fastDouble { return value }
+    guard let value = Double(text), value.isFinite else { throw outOfRange() }
+    return value
+  }
+
+  /// Reads a number as its text.
+  @_lifetime(self: copy self)
+  public mutating func readNumber() throws(JSONError) -> JSONNumber {
+    _ = try readDecimal()
+    return JSONNumber(validated: text)
+  }
+}
+
+private let ones: UInt64 = 0x0101_0101_0101_0101
+private let highBits: UInt64 = 0x8080_8080_8080_8080
+
+/// Finds the end of runs of plain string bytes, eight bytes at a time, with ordinary integer arithmetic.
+enum JSONScan {
+  /// A high bit at the first byte of `word` that must be escaped: below 0x20, `"` or `\`. Bits above the
+  /// lowest set one may be wrong (a borrow ran into them); none below it is.
+  @inline(__always)
+  static func escapeMask(_ word: UInt64) -> UInt64 {
+    let control = (word &- ones &* 0x20) & ~word
+    let quote = word ^ (ones &* 0x22)
+    let backslash = word ^ (ones &* 0x5c)
+    return (control | ((quote &- ones) & ~quote) | ((backslash &- ones) & ~backslash)) & highBits
+  }
+
+  /// Like `escapeMask`, and with a high bit also at every byte that is not ASCII.
+  @inline(__always)
+  static func plainMask(_ word: UInt64) -> UInt64 {
+    escapeMask(word) | (word & highBits)
+  }
+
+  /// The offset of the first byte at or after `offset` that is not a plain ASCII string byte, or `limit`.
+  @inline(__always)
+  static func endOfPlain(_ base: UnsafeRawPointer, from offset: Int, limit: Int) -> Int {
+    var index = offset
+    while limit &- index >= 8 {
+      let mask = plainMask(UInt64(littleEndian: (base + index).loadUnaligned(as: UInt64.self)))
+      if mask != 0 { return index &+ mask.trailingZeroBitCount >> 3 }
+      index &+= 8
+    }
+    while index < limit {
+      let byte = (base + index).load(as: UInt8.self)
+      if byte < 0x20 || byte == 0x22 || byte == 0x5c || byte >= 0x80 { return index }
+      index &+= 1
+    }
+    return index
+  }
+
+  /// Byte count of the UTF-8 sequence at `offset`; 0 when it is malformed (RFC 3629: no overlong forms, no
+  /// surrogates, nothing above U+10FFFF).
+  @inline(__always)
+  static func lengthOfMultibyte(_ base: UnsafeRawPointer, at offset: Int, limit: Int) -> Int {
+    let first = (base + offset).load(as: UInt8.self)
+    let available = limit &- offset
+    @inline(__always) func tail(_ index: Int) -> UInt8 { (base + offset + index).load(as: UInt8.self) }
+    @inline(__always) func continues(_ index: Int) -> Bool { tail(index) & 0xc0 == 0x80 }
+    switch first {
+    case 0xc2...0xdf:
+      return available >= 2 && continues(1) ? 2 : 0
+    case 0xe0...0xef:
+      guard available >= 3, continues(1), continues(2) else { return 0 }
+      if first == 0xe0 && tail(1) < 0xa0 || first == 0xed && tail(1) >= 0xa0 { return 0 }
+      return 3
+    case 0xf0...0xf4:
+      guard available >= 4, continues(1), continues(2), continues(3) else { return 0 }
+      if first == 0xf0 && tail(1) < 0x90 || first == 0xf4 && tail(1) >= 0x90 { return 0 }
+      return 4
+    default:
+      return 0
+    }
   }
 }

@@ -1,10 +1,10 @@
 import Core
 import Database
 import Declarations
-import EventLog
+public import EventLog
 import Observability
 public import Projections
-import Publishing
+public import Publishing
 import Runtime
 
 /// A running declared projection. One task applies events to the tables in use, a second brings the tables to the latest revision,
@@ -519,5 +519,408 @@ public final class DeclaredProjection: Sendable {
     }
     counts.logger.info("switched to rebuilt read model", ["tables": .describing(tables.generation)])
     await context.close(old)
+  }
+}
+
+// MARK: Fallback
+
+/// While the build of the latest revision is stopped, an earlier one stays active. A node that has lost its tables, or has missed
+/// that revision, builds it.
+extension DeclaredProjection {
+  /// Returns true if the tables in use were replaced or revised.
+  func fallBack(from target: Revision, after error: any Error) async throws -> Bool {
+    guard error.isStop || context.log.hasDeleted(from: target.start, of: target) else { return false }
+    let (active, intact) = state.withLock { state in
+      (
+        state.entry.revisions.last { $0.number == state.active },
+        state.lifeCycle.damage == nil ? state.live.tables : nil
+      )
+    }
+    guard let active, active.number < target.number, intact?.state.revision.number != active.number else {
+      return false
+    }
+    // Rights may have been granted while the projection had no tables from one of the node's own topics.
+    let known = target.topics + topics
+    guard active.topics.allSatisfy({ known.contains($0) || !context.isWrittenByNode($0) }) else {
+      return false
+    }
+    let step = try await revise(to: active)
+    guard step == .rebuild else { return step == .revise }
+    var generation = try await snapshots?.restore(active)
+    if generation == nil && !context.log.hasDeleted(from: active.start, of: active) {
+      generation = try await context.models.newGeneration(of: name, version: active.number)
+    }
+    guard let generation else { return false }
+    do { try await use(generation, of: active) } catch let error where error.isStop { return false }
+    return true
+  }
+
+  /// Fills a new generation beside the stopped build, and swaps it in. It is deleted if that fails.
+  private func use(_ generation: Generation, of revision: Revision) async throws {
+    var opened: OpenGeneration?
+    do {
+      let tables = try await open(generation, creating: revision)
+      opened = tables
+      if tables.state.revision != revision { _ = try await tables.adopt(revision) }
+      do { try await fill(tables) } catch let stop as ProjectionFailure {
+        guard hasNothingBetter(than: tables) else { throw stop }
+      }
+      let stopped = state.withLock { $0.build.tables }
+      try await swap(to: tables)
+      await context.close(stopped)
+    } catch {
+      await context.close(opened)
+      try await context.loop.runUncancelled { [self] in
+        if try await context.models.current(of: name) != generation {
+          try await context.models.drop(generation)
+        }
+      }
+      throw error
+    }
+  }
+}
+
+extension Error {
+  fileprivate var isStop: Bool { self is ProjectionFailure || self is DeclaredProjectionError }
+}
+
+// MARK: Following
+
+extension DeclaredProjection {
+  /// Computing the lag costs too much for each read.
+  private static let lagCheckInterval = Duration.milliseconds(100)
+  /// The time for the tables to commit the changes that their topic already has.
+  private static let commitWait = Duration.seconds(2)
+
+  public func condition(following table: String?) -> TablesCondition {
+    let now = context.time.monotonic
+    let known = state.withLock { state -> TablesCondition? in
+      guard let tables = state.served else { return state.buildFailure == nil ? .behind : .stopped }
+      let commit = tables.commit
+      if state.live.failure != nil || commit.state.failure != nil || commit.state.loss != nil {
+        return .stopped
+      }
+      // The first step of new tables compares them with their topics.
+      if table != nil && !tables.isObserved && state.runningRevision != commit.state.revision.number {
+        return .behind
+      }
+      guard let check = state.lagCheck, now < check.time.advanced(by: Self.lagCheckInterval) else {
+        return nil
+      }
+      return check.isBehind ? .behind : .running
+    }
+    if let known { return known }
+    let condition = TablesCondition(partitionStatuses)
+    state.withLock { $0.lagCheck = (now, condition == .behind) }
+    return condition
+  }
+
+  public func waitForChange(from version: TablesVersion, timeout: Duration) async {
+    _ = await wait(atMost: timeout) { $0.served?.commit.version != version }
+  }
+
+  /// Changes reach the topic before the tables commit them. So this notes the end of the topic, and waits for the tables to get there.
+  /// A later snapshot with the topic's stamp differs from that end only by changes that the topic has by then.
+  public func locator(of table: String, in changes: Partition) async throws -> SnapshotLocator {
+    let start = changes.extent().end
+    let mark = try await changes.record(before: start).map(ChangeMark.init(after:)) ?? ChangeMark()
+    _ = try await version(atLeast: mark.positions.tokens, timeout: Self.commitWait)
+    let place = ConsistencyToken(changes.id, next: start).text(in: context.log)
+    return { tables, version in
+      func value(_ name: String) async throws -> String {
+        try await tables.first("SELECT value FROM varve_state WHERE name = ?1", name) {
+          row throws(DatabaseError) in
+          try row.take(ByteBuffer.self).utf8Text
+        } ?? ""
+      }
+      let stamp = try await value(TablesState.Key.changes(of: table))
+      if stamp.isEmpty { return nil }
+      // A comparison that finds no differences leaves the former stamp in the topic.
+      if mark.stamp != stamp, try await value(TablesState.Key.compared(table)) != place { return nil }
+
+      var search = SnapshotSearch(from: start, stamp: stamp, positions: Positions(of: version.positions))
+      let end = changes.extent().end
+      var subscription = try await changes.subscribe(from: .offset(start))
+      while subscription.nextOffset < end {
+        guard let batch = try await subscription.nextIfAny(),
+          search.pass(try batch.records().map { ($0.offset, $0.record) })
+        else { return nil }
+      }
+      return search.offset
+    }
+  }
+}
+
+/// The search for the offset that separates the changes which a snapshot has from those which it lacks.
+struct SnapshotSearch {
+  private(set) var offset: LogOffset
+  private let stamp: String
+  private let positions: Positions
+
+  init(from start: LogOffset, stamp: String, positions: Positions) {
+    (offset, self.stamp, self.positions) = (start, stamp, positions)
+  }
+
+  /// Takes the records of the next append. Returns false if there is no such offset.
+  mutating func pass(_ records: [(offset: Int64, record: Record)]) -> Bool {
+    // The records of a comparison, whose mark counts no changes, leave out the states between two positions.
+    guard let mark = records.last.map({ ChangeMark(after: $0.record) }), mark.stamp == stamp,
+      mark.places.values.contains(where: { $0.count > 0 })
+    else { return false }
+    for (index, record) in records {
+      guard let at = PublishedChange(record).flatMap({ ConsistencyToken($0.at) }) else { return false }
+      if at.next.value > positions[at.partition, default: 0] { continue }
+      // With `@order free`, a follower may have applied the partitions in another order than the leader.
+      guard index == offset.value else { return false }
+      offset = offset.advanced(by: 1)
+    }
+    return true
+  }
+}
+
+extension Positions {
+  init(of tokens: [ConsistencyToken]) {
+    self.init(tokens.map { ($0.partition, $0.next.value) }, uniquingKeysWith: Swift.max)
+  }
+}
+
+// MARK: Maintenance
+
+/// The tasks that take snapshots, send dead letters and hold back retention.
+extension DeclaredProjection {
+  /// A hold is one such interval behind the tables, because a power cut may take back SQLite's latest commits.
+  private static let holdInterval = Duration.seconds(60)
+
+  func keepSnapshots() async throws {
+    guard let snapshots else { return }
+    // Each attempt may fill the disk for a moment.
+    if state.withLock({ $0.snapshots.failure != nil }) {
+      try await context.time.sleep(for: context.settings.snapshotInterval / 10)
+    }
+    try await snapshots.readNewest()
+    var pause = Duration.zero
+    while true {
+      try await context.time.sleep(until: context.time.tick(in: .seconds(1) + exchange(&pause, with: .zero)))
+      guard let live, state.withLock({ $0.lifeCycle.damage == nil }) else { continue }
+      let began = context.time.monotonic
+      do {
+        // Copying takes a tenth of the time at most.
+        if try await snapshots.takeIfDue(of: live) { pause = context.time.monotonic.since(began) * 9 }
+      } catch {
+        guard live === self.live else { continue }
+        guard error.showsDamage else { throw error }
+        noteDamage(error)
+      }
+      clearFailure(\.snapshots)
+    }
+  }
+
+  /// The positions of the snapshot for which retention has to wait. Snapshots that fail must not keep it from freeing the disk.
+  private var snapshotHold: Positions? {
+    guard let revision = live?.state.revision, context.log.removesEvents(of: revision),
+      state.withLock({ $0.snapshots.failure == nil })
+    else { return nil }
+    return snapshots?.base(of: revision)
+  }
+
+  func maintain() async throws {
+    var (held, heldAt, movedAt) = (Positions(), context.time.monotonic, context.time.monotonic)
+    var seen = Positions()
+    while true {
+      try await context.time.sleep(until: context.time.tick(in: .seconds(1)))
+      await observeBuild()
+      if context.engine.observesTables || live?.isObserved == true { continue }
+      // The other tasks report a database that cannot be reached.
+      if (try? await wasRestored()) == true, state.withLock({ $0.lifeCycle.record(.restoreSuspected) }) {
+        supervise()
+      }
+      let (now, open) = (
+        context.time.monotonic, state.withLock { [$0.live.tables, $0.build.tables].compactMap { $0 } }
+      )
+      let positions = open.reduce(Positions()) { $0.merging($1.state.positions, uniquingKeysWith: min) }
+      let hasMoved = exchange(&seen, with: positions) != positions
+      if hasMoved || state.withLock({ $0.live.failure == nil && $0.build.failure == nil }) { movedAt = now }
+      // Unlike events that retention has deleted, a tombstone that compaction has removed would never be missed.
+      let holdsLog =
+        now.since(movedAt) < context.settings.heldFor
+        || open.contains { context.log.compactsEvents(of: $0.state.revision) }
+      let isDue = now.since(heldAt) >= Self.holdInterval
+      if !holdsLog {
+        try await context.log.release(try Self.consumer(of: name))
+      } else if let base = snapshotHold {
+        var behind = positions
+        for (partition, position) in positions { behind[partition] = min(position, base[partition] ?? 0) }
+        try await hold(behind, onlyIfEarlier: false)
+        if isDue { (held, heldAt) = (positions, now) }
+      } else if isDue {
+        var behind = positions
+        for (partition, position) in positions { behind[partition] = min(position, held[partition] ?? 0) }
+        if !open.isEmpty { try await hold(behind, onlyIfEarlier: false) }
+        (held, heldAt) = (positions, now)
+      } else {
+        try await hold(positions, onlyIfEarlier: true)
+      }
+      if let live {
+        do {
+          try await shareError()
+          try await sendDeadLetters(of: live, holdsLog: holdsLog, commitsAlways: isDue)
+          if hasMoved {
+            let size = try await live.store.change { try await $0.reader.size() }
+            state.withLock { $0.sizeBytes = size }
+          }
+        } catch  where live !== self.live {
+          // The tables were swapped meanwhile.
+          continue
+        }
+      }
+      update { ($0.holdsLog, $0.maintenance.failure) = (holdsLog, nil) }
+    }
+  }
+
+  func sendDeadLetters(of tables: OpenGeneration, holdsLog: Bool, commitsAlways: Bool) async throws {
+    guard context.log.acceptsAppends, state.withLock({ $0.served != nil }) else { return }
+    await sending.lock()
+    defer { sending.unlock() }
+    let (consumer, commit) = (try DeadLetterSender.consumer(of: name), tables.commit)
+    let topic = holdsLog ? commit.declaration.errorPolicy.deadLetters : nil
+    if let topic {
+      // The configuration or the topic may have changed since the declaration was checked.
+      try context.requireWritable(topic)
+      try await DeadLetterSender(projection: name, topic: topic, log: context.log).sendNew(
+        of: tables, commitsAlways: commitsAlways)
+    }
+    guard commit.state.revision.number == state.withLock({ $0.entry.latest.number }) else { return }
+    try await context.log.release(consumer, except: topic.map { commit.state.revision.topics + [$0] } ?? [])
+  }
+
+  static func consumer(of projection: ProjectionName) throws -> ConsumerName {
+    try ConsumerName(DeclarationHistory.consumerPrefix + projection.text)
+  }
+
+  /// Keeps retention from deleting the events from some positions on.
+  func hold(_ positions: Positions, onlyIfEarlier: Bool) async throws {
+    let (log, consumer) = (context.log, try Self.consumer(of: name))
+    // In a cluster, a position of this kind belongs to one node, as tables in SQLite do.
+    let kind: ConsumerKind = log.replica != nil && context.models.snapshotStore != nil ? .snapshot : .consumer
+    let topics = Set(positions.keys.map(\.topic)).filter(log.hasTopic)
+    for partition in try topics.flatMap({ try log.topic($0).partitions }) {
+      let position = min(LogOffset(positions[partition.id, default: 0]), partition.extent().end)
+      if let stored = log.position(of: consumer, in: partition.id)?.position,
+        stored == position || onlyIfEarlier && stored < position
+      {
+        continue
+      }
+      try await log.commit(consumer, partition.id, position: position, kind: kind, durability: .written)
+    }
+    if !onlyIfEarlier { try await log.release(consumer, except: Array(topics)) }
+  }
+}
+
+// MARK: Observing
+
+/// With PostgreSQL, a follower in a cluster serves the tables that the leader writes.
+extension DeclaredProjection {
+  /// The longest time for which progress after a long standstill goes unnoticed.
+  private static let pauseMaximum = Duration.milliseconds(250)
+  /// The time between two looks at the whole state, which costs much more than the positions.
+  private static let stateInterval = Duration.seconds(1)
+
+  private static let lostTables = DeclaredProjectionError(
+    "the database has lost the tables or their newest rows",
+    hint: "`varve projections list` on the leader shows whether they are being rebuilt")
+
+  /// Returns when this node has taken over the tables as the leader.
+  func observe(_ entry: DeclarationHistory.Entry) async throws {
+    var backoff = Backoff(.milliseconds(5), upTo: Self.pauseMaximum)
+    var (due, misses) = (context.time.monotonic, 0)
+    while true {
+      var watch = AppendWatch(context.changes)
+      if try await context.engine.claimTables() { return }
+      if context.time.monotonic >= due {
+        // A single miss may be a drop that has yet to arrive in this node's log.
+        misses = try await observeState(of: entry) ? 0 : misses + 1
+        update {
+          $0.lifeCycle.record(.observed)
+          $0.live.failure = misses > 1 ? Self.lostTables : $0.live.tables?.state.storedFailure
+        }
+        due = context.time.tick(in: Self.stateInterval)
+      }
+      watch.add(try live?.state.revision.partitions(in: context.log) ?? [])
+      guard let live, try !live.state.positions.reaches(live.state.revision.ends(in: context.log)) else {
+        clearFailure(\.build)
+        try await watch.wait(on: context.loop, until: due)
+        continue
+      }
+      if try await live.observePositions() { backoff.reset() }
+      clearFailure(\.build)
+      try await context.time.sleep(for: backoff.next())
+    }
+  }
+
+  /// Returns false if the database lacks what this node has seen there.
+  private func observeState(of entry: DeclarationHistory.Entry) async throws -> Bool {
+    guard let generation = try await context.models.current(of: name) else { return live == nil }
+    let old = live
+    let seen = old?.state
+    func isSetBack(_ new: TablesState) -> Bool {
+      seen.map {
+        new.revision.number < $0.revision.number
+          || new.revision == $0.revision && !new.positions.reaches($0.positions)
+      } ?? false
+    }
+    func isUsable(_ new: TablesState) -> Bool {
+      // The tables may belong to a dropped projection of the same name, or to a revision that has yet to arrive in this node's log.
+      guard entry.revisions.contains(new.revision) else { return false }
+      // After a loss of commits, the known positions make queries fail until the leader has applied the events again.
+      return !isSetBack(new) || new.revision == seen?.revision && new.failure != nil
+    }
+    if let old, old.generation == generation {
+      let new = try await old.store.state()
+      if isUsable(new) { try old.recordCommit(new) }
+      return !isSetBack(new)
+    }
+    let tables = try await OpenGeneration(generation, creating: nil, isObserved: true, context) {
+      [weak self] in
+      self?.update()
+    }
+    guard isUsable(tables.state) else {
+      await context.close(tables)
+      return !isSetBack(tables.state)
+    }
+    update { $0.live.tables = tables }
+    await context.close(old)
+    return true
+  }
+
+  /// Asks the leader whether its build has stopped. Such a build may have no tables that could store the error.
+  func observeBuild() async {
+    var cause = ""
+    if let fetch = context.settings.fetchBuildFailure, context.engine.observesTables,
+      state.withLock({ $0.mayNeedBuild })
+    {
+      // The node reports a missing leader itself, and the last response holds meanwhile.
+      guard let response = await fetch(name) else { return }
+      cause = response
+    }
+    let failure = cause.isEmpty ? nil : DeclaredProjectionError(cause)
+    if state.withLock({ $0.leaderFailure != failure }) { update { $0.leaderFailure = failure } }
+  }
+
+  /// Stores a limit or a loss that has stopped the leader, so that the followers report it too.
+  func shareError() async throws {
+    let live = state.withLock { $0.live }
+    guard context.log.replica != nil, let tables = live.tables, tables.store.isShared else { return }
+    let text = (live.failure as? DeclaredProjectionError)?.description ?? ""
+    let stored = tables.sharedError.withLock { $0 } ?? tables.state.values[TablesState.Key.error] ?? ""
+    if text == stored { return }
+    try await tables.store.change { try $0.writer.setState(TablesState.Key.error, ByteBuffer(text)) }
+    tables.sharedError.withLock { $0 = text }
+  }
+}
+
+extension TablesState {
+  fileprivate var storedFailure: (any Error)? {
+    guard let text = values[Key.error], !text.isEmpty else { return failure }
+    return DeclaredProjectionError(text)
   }
 }
