@@ -64,7 +64,7 @@ public final class ChunkStore: Sendable {
   let syncs = SyncRounds()
   let deferred = DeferredStripes()
   /// Disks that `monitorDisks` is to check at once.
-  let checkRequests = AsyncStream.makeStream(of: DiskNumber.self)
+  private let checkRequests = AsyncStream.makeStream(of: DiskNumber.self)
   private let onChange: @Sendable (DiskChange) -> Void
 
   /// - Parameters:
@@ -131,7 +131,7 @@ public final class ChunkStore: Sendable {
   private static let inlineBytesMaximum = 64 << 10
 
   /// Runs a computation over `bytes` bytes, on the thread pool if the input is large and inline otherwise.
-  func compute<Output: Sendable>(
+  private func compute<Output: Sendable>(
     bytes: Int, _ work: @escaping @Sendable () throws(ChunkError) -> Output
   ) async throws(ChunkError) -> Output {
     if bytes <= Self.inlineBytesMaximum { return try work() }
@@ -151,7 +151,7 @@ public final class ChunkStore: Sendable {
     }
   }
 
-  func recordFailure(of disk: DiskNumber, in error: ChunkError) {
+  private func recordFailure(of disk: DiskNumber, in error: ChunkError) {
     if case .file(let cause) = error { recordFailure(of: disk, cause) }
     if case .holder(let reason) = error { recordFailure(of: disk, reason: reason) }
   }
@@ -208,7 +208,7 @@ extension ChunkStore {
   }
 
   /// Creates the `ChunkDisk` for a disk of the monitor.
-  func attach(_ disk: DiskConfiguration) throws(ChunkError) {
+  private func attach(_ disk: DiskConfiguration) throws(ChunkError) {
     let local = try LocalChunkDisk(
       disk, of: configuration, files: files, time: time, random: random, log: log
     ) {
@@ -386,7 +386,7 @@ extension ChunkStore {
   // MARK: Failures
 
   /// Records that a call of a disk has failed, and requests a check.
-  func recordFailure(of disk: DiskNumber, _ error: FileError) {
+  private func recordFailure(of disk: DiskNumber, _ error: FileError) {
     if error.isOutOfDescriptors { return }
     if error.isOutOfSpace { return state.withLock { $0.monitor.wasFull(disk) } }
     guard error.isNotFound || error.isCorruption else { return recordFailure(of: disk, reason: "\(error)") }
@@ -395,7 +395,7 @@ extension ChunkStore {
     if isDue { requestCheck(of: disk) }
   }
 
-  func recordFailure(of disk: DiskNumber, reason: String) {
+  private func recordFailure(of disk: DiskNumber, reason: String) {
     guard let change = state.withLock({ $0.monitor.accessFailed(disk, reason: reason) }) else { return }
     report(change)
     requestCheck(of: disk)
@@ -1507,7 +1507,7 @@ extension ChunkStore {
   /// The number of chunks that one call removes, so that other work gets a thread between two calls.
   private static let removalsPerCall = 64
 
-  static func namesByDisk(_ stripes: [StoredStripe]) -> [DiskNumber: [ChunkFileName]] {
+  private static func namesByDisk(_ stripes: [StoredStripe]) -> [DiskNumber: [ChunkFileName]] {
     var names: [DiskNumber: [ChunkFileName]] = [:]
     for stripe in stripes {
       for case (let chunk, let disk?) in stripe.disks.enumerated() {

@@ -49,7 +49,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   let kafka: KafkaLog
   let log: EventLog
   private let configuration: ReplicatorConfiguration
-  let advertised: HostPort
+  private let advertised: HostPort
   private let group: EventLoopGroup
   private let restart: @Sendable (String) -> Void
   private let inbox = LockedValue(Inbox())
@@ -430,7 +430,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
 
   // MARK: Elections
 
-  var isElectionDue: Bool {
+  private var isElectionDue: Bool {
     !isStopping && follower?.isAtRest == true
       && election.isDue(known, connected: peers.connectedPeers, now: now)
   }
@@ -614,7 +614,7 @@ extension KafkaReplicator {
 
   /// Returns the `Installation` with which this node begins its epoch. Throws unless its log is exactly what
   /// Kafka has.
-  func elected(_ found: Installation?, _ bounds: [PartitionID: PartitionBounds]) throws
+  private func elected(_ found: Installation?, _ bounds: [PartitionID: PartitionBounds]) throws
     -> Installation
   {
     guard var installation = found, let replica = log.replica,

@@ -44,8 +44,8 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
   var election: Election
   /// The comparison of logs, set once this node has won an election. The term begins when the comparison has
   /// ended.
-  var comparison: LogComparison?
-  var comparisonObstacle: String?
+  private var comparison: LogComparison?
+  private var comparisonObstacle: String?
   var term: LeaderTerm?
   var stream: FollowerStream?
   /// The attempt to follow the leader that `election` knows.
@@ -62,7 +62,7 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
   /// True if another node claims to know a newer `Leadership` than this node.
   private var hasHint = false
   /// The version of the `Leadership` in the last probe, or response to a probe, of each connected node.
-  var probedVersions: [PeerID: UInt64] = [:]
+  private var probedVersions: [PeerID: UInt64] = [:]
   private let hinted: AsyncCondition
   /// For each connected node of another release, a protocol of this release that the node lacks.
   private var missingProtocols: [PeerID: String] = [:]
@@ -285,7 +285,7 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
   }
 
   /// Acts on what `election` has learned.
-  func noteChange(since before: Leadership) {
+  private func noteChange(since before: Leadership) {
     let known = election.known
     log?.noteLeadership(version: known.version)
     if known.epoch != before.epoch {
@@ -332,7 +332,7 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
 
   /// Notes that another node knows a newer version. The claim is not trusted, and only triggers an immediate
   /// read from etcd.
-  func noteHint(version: UInt64) {
+  private func noteHint(version: UInt64) {
     guard version > election.known.version else { return }
     hasHint = true
     hinted.wake()
@@ -353,7 +353,7 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
     }
   }
 
-  func noteStore(failure: (any Error)?) {
+  private func noteStore(failure: (any Error)?) {
     if Task.isCancelled { return }
     let isNew = (failure == nil) != (status.storeFailure == nil)
     isOutdated = failure as? ReplicationError == .newerRelease
@@ -488,7 +488,7 @@ extension PeerReplicator {
     }
   }
 
-  func answerPrepare(_ stream: PeerStream) async throws {
+  private func answerPrepare(_ stream: PeerStream) async throws {
     guard stream.peer == election.known.leader.node,
       let request = try await stream.receive(PrepareMessage.self, until: now.advanced(by: timing.blockage))
     else { return }
@@ -502,7 +502,7 @@ extension PeerReplicator {
 
 extension PeerReplicator {
   /// Campaigns whenever `election` says so, and leads after a win. Returns when the task is cancelled.
-  func campaignAndLead(_ log: EventLog) async {
+  private func campaignAndLead(_ log: EventLog) async {
     while !Task.isCancelled {
       if isSuccessor && !election.known.inSync.contains(election.own) {
         // A node that has just entered the set learns of that only at its next poll, and the leader asks it
@@ -624,7 +624,7 @@ extension PeerReplicator {
     }
   }
 
-  func answerProbe(_ stream: PeerStream) async throws {
+  private func answerProbe(_ stream: PeerStream) async throws {
     let request = try await receiveProbe(from: stream)
     try await stream.send(
       probeMessage(withHighWatermarks: request.isCandidate), until: now.advanced(by: timing.blockage))
@@ -661,7 +661,7 @@ extension PeerReplicator {
   }
 
   /// Throws unless the peer is in the roster. The holder of an invitation can connect, but is refused here.
-  func requireNode(_ peer: PeerID) throws {
+  private func requireNode(_ peer: PeerID) throws {
     if election.known.roster[peer] == nil { throw ReplicationError("\(peer) is not a node of this cluster") }
   }
 }
@@ -670,7 +670,7 @@ extension PeerReplicator {
 
 extension PeerReplicator {
   /// Responds to a node that wants to follow, and sends it the log until the stream fails.
-  func serveFollower(_ connection: PeerStream) async throws {
+  private func serveFollower(_ connection: PeerStream) async throws {
     try requireNode(connection.peer)
     let deadline = now.advanced(by: timing.blockage)
     guard
@@ -833,7 +833,7 @@ extension PeerReplicator {
     }
   }
 
-  func answerFetch(_ stream: PeerStream) async throws {
+  private func answerFetch(_ stream: PeerStream) async throws {
     try requireNode(stream.peer)
     guard
       let request = try await stream.receive(
@@ -876,7 +876,7 @@ extension PeerReplicator {
   // MARK: After an election
 
   /// Performs the steps of `comparison`, and returns when the node may lead. The log must not change before the term begins.
-  func completeLog(_ log: EventLog, epoch: Int32) async throws {
+  private func completeLog(_ log: EventLog, epoch: Int32) async throws {
     var hasHealed = false
     while true {
       try Task.checkCancellation()

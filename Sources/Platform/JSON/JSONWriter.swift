@@ -312,12 +312,12 @@ extension JSONWriter {
     put(UInt8(ascii: "\""))
   }
 
-  mutating func putQuoted(_ value: String) {
+  private mutating func putQuoted(_ value: String) {
     var native = value
     native.withUTF8 { putQuoted(UnsafeRawBufferPointer($0)) }
   }
 
-  mutating func putQuoted(_ bytes: UnsafeRawBufferPointer) {
+  private mutating func putQuoted(_ bytes: UnsafeRawBufferPointer) {
     // Whole words are stored before it is known how much of them is plain, which takes seven bytes of slack.
     ensure(bytes.count + 10)
     put(UInt8(ascii: "\""))

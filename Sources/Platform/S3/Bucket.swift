@@ -56,7 +56,7 @@ public struct Bucket: Sendable {
   /// Sends a request, with retries.
   ///
   /// - Throws: `.refused` for an error response.
-  func sendRequest(_ request: BucketRequest) async throws(ObjectStorageError) -> HTTPClientResponse {
+  private func sendRequest(_ request: BucketRequest) async throws(ObjectStorageError) -> HTTPClientResponse {
     if let key = request.key, !BucketAddress.isKey(key) { throw .malformedKey(key) }
     var attempt = 1
     while true {
@@ -94,7 +94,7 @@ public struct Bucket: Sendable {
   private static let errorBytesMaximum = 256 << 10
 
   /// Adds a description of the request to HTTP client errors.
-  func mappingErrors<Output>(
+  private func mappingErrors<Output>(
     _ request: BucketRequest, _ work: () async throws(HTTPClientError) -> Output
   ) async throws(ObjectStorageError) -> Output {
     do throws(HTTPClientError) {
@@ -501,7 +501,7 @@ extension Bucket {
   ///
   /// - Parameter onEnd: called after each part, never concurrently.
   /// - Returns: the results in the order of the parts.
-  static func forEachPart<Output: Sendable>(
+  private static func forEachPart<Output: Sendable>(
     of plan: MultipartPlan, concurrency: Int,
     _ work: @escaping @Sendable (Int) async throws(ObjectStorageError) -> Output,
     onEnd: (Int) async throws -> Void = { _ in }

@@ -325,7 +325,7 @@ extension FileService {
     try await read { queries throws(DatabaseError) in try await queries.lastRun() }
   }
 
-  func beginRun(isRecovery: Bool) async throws(FileOperationError) {
+  private func beginRun(isRecovery: Bool) async throws(FileOperationError) {
     let last = try await lastRun()
     let hasCrashed = last?.isRunning == true
     let hasLogFailed = await logCopies?.hasFailureMark() == true

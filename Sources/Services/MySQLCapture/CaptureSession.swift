@@ -28,26 +28,26 @@ final class CaptureSession {
   /// The position after the last complete transaction.
   var position: SourceServer.Position?
   /// True if an earlier round of the current snapshot has checked the position. Each check occupies connections of the server for seconds.
-  var isPositionChecked = false
+  private var isPositionChecked = false
   /// Rows of the current transaction that were appended.
   private var transactionRows = 0
   /// Rows of the next transaction that a former session has appended.
-  var skippedRows = 0
+  private var skippedRows = 0
   /// The end of the topic when this session began: requests before it are in `snapshots`.
   private let requestsOffset: Int64
   /// Tables that have to be read.
-  var snapshots: [Varve_Canal_V1_PendingSnapshot]
+  private var snapshots: [Varve_Canal_V1_PendingSnapshot]
   /// Tables whose changes are left out until they are read again.
   var failures: [Varve_Canal_V1_FailedTable] {
     didSet { reportFailures() }
   }
   /// The numbers of the tables that were captured before, and are no longer selected.
-  var excludedTables: [UInt32] = []
+  private var excludedTables: [UInt32] = []
   /// The XA transactions that may still be rolled back.
-  var prepared: [Varve_Canal_V1_PreparedTransaction] = []
+  private var prepared: [Varve_Canal_V1_PreparedTransaction] = []
   /// The end of the binlog when a snapshot last looked for a table. The server resolves names as they are at that time, and not as they
   /// were in the snapshot's view, so a table that is renamed before this position may have been missed, or taken for another.
-  var lastLookup: SourceServer.Position?
+  private var lastLookup: SourceServer.Position?
   /// The foreign keys of which this session has warned.
   var foreignKeys: Set<MySQLForeignKey> = []
   private var stored: MonotonicInstant
@@ -178,7 +178,7 @@ final class CaptureSession {
     progress.update { $0.rows = writer.rows }
   }
 
-  var precedesLookup: Bool { lastLookup.map { !isReached($0) } ?? false }
+  private var precedesLookup: Bool { lastLookup.map { !isReached($0) } ?? false }
 
   private func isReached(_ target: SourceServer.Position) -> Bool {
     guard let position else { return true }
@@ -189,7 +189,7 @@ final class CaptureSession {
   // MARK: Binlog
 
   /// Reads the binlog up to a position, or until a table has to be read.
-  func stream(until target: SourceServer.Position?) async throws(CaptureError) {
+  private func stream(until target: SourceServer.Position?) async throws(CaptureError) {
     guard let start = position else { preconditionFailure("the binlog is read from a position") }
     position = try await server.checked(start, replicaID: source.serverID)
     if let target, isReached(target) { return }
@@ -588,7 +588,7 @@ final class CaptureSession {
   }
 
   /// The time of the transaction that is being read, or else the present, in milliseconds since 1970.
-  var eventTime: Int64 { transaction.time > 0 ? transaction.time : time.wall.milliseconds }
+  private var eventTime: Int64 { transaction.time > 0 ? transaction.time : time.wall.milliseconds }
 }
 
 // MARK: Snapshots
@@ -596,7 +596,7 @@ final class CaptureSession {
 extension CaptureSession {
   /// Reads the tables that are due, as they are at one position of the binlog. The binlog is read up to that position first, so that
   /// no older change follows the rows.
-  func readTables() async throws(CaptureError) {
+  private func readTables() async throws(CaptureError) {
     try await server.checkSettings()
     var connection = try await server.connect()
     let view: SourceServer.Position
@@ -827,13 +827,13 @@ extension CaptureSession {
   private static let indexedCharactersMaximum = 640
 
   /// The tables that were described, or have failed before that.
-  var knownTables: [Name] {
+  private var knownTables: [Name] {
     Set(captured.tables.keys).union(failures.map { Name($0.database, $0.name) }).sorted()
   }
 
   /// Compares the known tables with the server's and the configuration, at the start of a session. It finds the tables to read: all
   /// for the first time, or those that an operator asked for, or that are selected since.
-  func compareTables() async throws(CaptureError) {
+  private func compareTables() async throws(CaptureError) {
     let requested = captured.requests.flatMap(\.event.tables)
     let selected = try await server.tables(configuration.tables)
     let names = Set(selected.map { Name($0.database, $0.name) })
@@ -876,12 +876,12 @@ extension CaptureSession {
   }
 
   /// True for a table that was described, and is still selected.
-  func isCaptured(_ name: Name) -> Bool {
+  private func isCaptured(_ name: Name) -> Bool {
     captured.tables[name] != nil && configuration.tables.contains(database: name.database, table: name.table)
   }
 
   /// Reads all selected tables again, or some of them, after something that may also have created or dropped them.
-  func readAgain(where isAffected: (Name) -> Bool = { _ in true }) async throws(CaptureError) {
+  private func readAgain(where isAffected: (Name) -> Bool = { _ in true }) async throws(CaptureError) {
     let present = Set(try await server.tables(configuration.tables).map { Name($0.database, $0.name) })
     for name in present.union(knownTables).sorted() where isAffected(name) {
       if present.contains(name) {
@@ -892,9 +892,9 @@ extension CaptureSession {
     }
   }
 
-  func readAgain(only name: Name) async throws(CaptureError) { try await readAgain { $0 == name } }
+  private func readAgain(only name: Name) async throws(CaptureError) { try await readAgain { $0 == name } }
 
-  func requestSnapshot(of name: Name) {
+  private func requestSnapshot(of name: Name) {
     forget(name)
     var snapshot = Varve_Canal_V1_PendingSnapshot()
     (snapshot.database, snapshot.name) = (name.database, name.table)
@@ -909,26 +909,26 @@ extension CaptureSession {
     progress.update { $0.pendingTables = snapshots.count }
   }
 
-  func isPending(_ name: Name) -> Bool { snapshots.contains { Name($0.database, $0.name) == name } }
+  private func isPending(_ name: Name) -> Bool { snapshots.contains { Name($0.database, $0.name) == name } }
 
   // MARK: Failures
 
-  func hasFailed(_ name: Name) -> Bool { failures.contains { Name($0.database, $0.name) == name } }
+  private func hasFailed(_ name: Name) -> Bool { failures.contains { Name($0.database, $0.name) == name } }
 
-  func fail(_ name: Name, cause: String) {
+  private func fail(_ name: Name, cause: String) {
     forget(name)
     var failure = Varve_Canal_V1_FailedTable()
     (failure.database, failure.name, failure.cause) = (name.database, name.table, cause)
     failures.append(failure)
   }
 
-  func reportFailures() {
+  private func reportFailures() {
     let reported = failures.map { TableFailure(Name($0.database, $0.name), at: .source, cause: $0.cause) }
     progress.update { $0.failures = reported }
   }
 
   /// Handles changes in the binlog that cannot become events.
-  func leaveOut(_ name: Name, _ error: CaptureError) {
+  private func leaveOut(_ name: Name, _ error: CaptureError) {
     if isPending(name) {
       // The snapshot includes these changes, if it starts from the first row.
       requestSnapshot(of: name)
@@ -945,7 +945,7 @@ extension CaptureSession {
   /// Warns of each foreign key with an action: the server does not write the rows that it changes to the binlog.
   ///
   /// - Parameter name: nil for all tables.
-  func warnOfForeignKeys(of name: Name? = nil) async throws(CaptureError) {
+  private func warnOfForeignKeys(of name: Name? = nil) async throws(CaptureError) {
     for key in try await server.foreignKeys(configuration.tables, in: name?.database, named: name?.table)
     where foreignKeys.insert(key).inserted {
       let table = Name(key.database, key.table)
@@ -974,7 +974,7 @@ extension CaptureSession {
   }
 
   /// Describes a table after a statement that has at most added columns. Returns false unless its rows are known without reading them.
-  func extend(_ name: Name, by added: [AddedColumn]) async throws(CaptureError) -> Bool {
+  private func extend(_ name: Name, by added: [AddedColumn]) async throws(CaptureError) -> Bool {
     guard isCaptured(name), !hasFailed(name), !isPending(name), let known = captured.tables[name],
       var table = try await server.table(name.database, name.table)
     else { return false }

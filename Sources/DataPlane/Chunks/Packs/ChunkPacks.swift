@@ -197,7 +197,7 @@ final class ChunkPacks: Sendable {
 
   /// Returns nil for a file that is missing or damaged, so that the other files can be used. Throws if the
   /// whole disk has failed.
-  func unlessUnreadable<Output>(_ read: () throws(FileError) -> Output) throws(FileError) -> Output? {
+  private func unlessUnreadable<Output>(_ read: () throws(FileError) -> Output) throws(FileError) -> Output? {
     do { return try read() } catch .fileTooLarge { return nil } catch {
       if error.isNotFound { return nil }
       guard error.isCorruption || error.number == .inputOutput else { throw error }
@@ -488,7 +488,7 @@ extension ChunkPacks {
     return found
   }
 
-  func withoutRemoved(_ entries: [PackEntry], of id: PackTable.ID) throws(FileError) -> [PackRecord] {
+  private func withoutRemoved(_ entries: [PackEntry], of id: PackTable.ID) throws(FileError) -> [PackRecord] {
     // A removal leaves memory only after it has entered the list, so the list is read second.
     guard let usage = state.withLock({ $0.table.packs[id] }) else { return [] }
     let list = try contents(of: usage.pack.removalsName) ?? ByteBuffer()
@@ -531,7 +531,7 @@ extension ChunkPacks {
 
   /// Runs `body` again if it meets a missing or damaged locator. `body` has to begin by loading the packs if
   /// that is due.
-  func repeatingAfterLostLocator<Output>(_ body: () throws(FileError) -> Output) throws(FileError) -> Output {
+  private func repeatingAfterLostLocator<Output>(_ body: () throws(FileError) -> Output) throws(FileError) -> Output {
     for _ in 1..<Self.reloadsMaximum {
       do { return try body() } catch {
         if !error.isLostLocator { throw error }
@@ -544,7 +544,7 @@ extension ChunkPacks {
 
   /// Returns a table of the packs for which a locator is up to date. The newest locator wins, since a merge
   /// may not have removed its sources.
-  func loadLocators(among names: [String], _ progress: () -> Void) throws(FileError) -> PackTable {
+  private func loadLocators(among names: [String], _ progress: () -> Void) throws(FileError) -> PackTable {
     var unclaimed = Set(names.compactMap { Pack(fileName: $0) })
     let found = names.compactMap { Pack(fileName: $0, suffix: PackLocator.suffix) }.sorted(by: >)
     var table = PackTable()
@@ -586,7 +586,7 @@ extension ChunkPacks {
 
   /// Keeps the memory bounded while packs are loaded whose locator was lost. Returns false if no locator can
   /// be written to the disk.
-  func writeLocatorWhileLoading(_ table: inout PackTable, _ progress: () -> Void) -> Bool {
+  private func writeLocatorWhileLoading(_ table: inout PackTable, _ progress: () -> Void) -> Bool {
     // A record in a closed pack may not be durable, and must not keep an older record out of the locator.
     guard table.chunksForLocator >= 32 * locatorChunksMinimum,
       !table.packs.values.contains(where: { $0.phase == .closed })
@@ -612,7 +612,7 @@ extension ChunkPacks {
 
   /// Takes one step of building or removing locators. Call it within `withWriter`, after the packs that a
   /// crash has left are sealed.
-  func maintainLocators(_ unfinished: inout LocatorBuilder?) throws(FileError) {
+  private func maintainLocators(_ unfinished: inout LocatorBuilder?) throws(FileError) {
     if var builder = unfinished.take() {
       try advance(&builder)
       change { if builder.isFinished { $0.adopt(builder.locator) } else { unfinished = builder } }
@@ -847,7 +847,7 @@ extension ChunkPacks {
     try write()
   }
 
-  func keepReserve() throws(FileError) {
+  private func keepReserve() throws(FileError) {
     let path = directory / Self.reserveName
     guard try files.exists(directory), try !files.exists(path) else { return }
     var zeros = ByteBuffer(capacity: Self.reserveBytes)

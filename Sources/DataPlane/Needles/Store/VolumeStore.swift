@@ -40,9 +40,9 @@ public final class VolumeStore: Sendable {
   public let failures: [Failure]
 
   let table = LockedValue<[VolumeID: NeedleVolume]>([:])
-  let limits = LockedValue(Limits())
+  private let limits = LockedValue(Limits())
   /// Volumes whose remote storage did not respond at the start.
-  let unreachable: LockedValue<[VolumePaths]>
+  private let unreachable: LockedValue<[VolumePaths]>
   /// Held while volumes are added or removed.
   let mutex = AsyncMutex()
 
@@ -145,7 +145,7 @@ public final class VolumeStore: Sendable {
   }
 
   /// Updates the lookup table. Of several copies of a volume, the one in the first directory is used.
-  func refreshTable() {
+  private func refreshTable() {
     var table: [VolumeID: NeedleVolume] = [:]
     for location in locations {
       table.merge(location.state.withLock { $0.volumes }) { first, _ in first }
@@ -284,7 +284,7 @@ extension VolumeStore {
   // MARK: Maintenance
 
   /// Interval between checks of the disks and the data files.
-  static let checkInterval = Duration.seconds(30)
+  private static let checkInterval = Duration.seconds(30)
 
   /// Maximum size of volumes in the cluster; nil before a master has sent it.
   public var volumeBytesLimit: Int? {
@@ -507,7 +507,7 @@ extension VolumeStore {
     }
   }
 
-  func destroy(
+  private func destroy(
     _ volume: NeedleVolume, in location: DiskLocation, keepsRemoteData: Bool = false
   ) async throws(NeedleError) {
     if volume.isCompacting { throw .compacting(volume.id) }
@@ -636,7 +636,7 @@ extension VolumeStore {
   }
 
   /// Volumes that could not be opened because of their remote storage.
-  static func unreachable(_ failures: [Failure]) -> [VolumePaths] {
+  private static func unreachable(_ failures: [Failure]) -> [VolumePaths] {
     failures.filter { isRetryable($0.error) }.map(\.paths)
   }
 

@@ -452,7 +452,7 @@ extension NeedleVolume {
     }
   }
 
-  func readRecord(_ location: NeedleLocation, at offset: Int) throws(NeedleError) -> ByteBuffer {
+  private func readRecord(_ location: NeedleLocation, at offset: Int) throws(NeedleError) -> ByteBuffer {
     try read(location.content.data, at: offset, count: location.recordBytes)
   }
 
@@ -877,7 +877,7 @@ extension NeedleVolume {
   /// exclusive access.
   ///
   /// - Parameter repairing: repairs data and index if they do not match.
-  func reload(repairing: Bool = false) throws(NeedleError) {
+  private func reload(repairing: Bool = false) throws(NeedleError) {
     var parts = parts
     if repairing { parts.repairsTails = true }
     let fresh = try NeedleVolume.open(paths, parts)

@@ -270,7 +270,7 @@ extension OpenFiles {
   private static let examinationsMaximum = 5
 
   /// Repeats the changes that the node has lost. If that might harm what others have written, they are discarded.
-  func repeatChanges(of file: RemoteFile, through handle: ByteBuffer, in session: NodeSession)
+  private func repeatChanges(of file: RemoteFile, through handle: ByteBuffer, in session: NodeSession)
     async throws(CallError)
   {
     do throws(CallError) {

@@ -79,7 +79,7 @@ public final class RemoteFileSystem: FileOperations {
   private let channels: NodeChannels
   private let connector: NodeConnector
   /// By event loop.
-  let contentConnections: [ContentConnections]
+  private let contentConnections: [ContentConnections]
   let runs = LockedValue<[InodeNumber: WriteRun]>([:])
   /// The count of lost locks at the last lease, and the first inode number that was reserved with this count.
   let leased = LockedValue((lockLosses: 0, firstNumber: UInt64(0)))
@@ -276,7 +276,7 @@ extension RemoteFileSystem {
   private static let extentsPerReadMaximum = 64
 
   /// Those of the current loop.
-  var connections: ContentConnections {
+  private var connections: ContentConnections {
     guard let found = contentConnections.first(where: \.loop.isCurrent) else {
       preconditionFailure("calls are made on the event loops of the group")
     }

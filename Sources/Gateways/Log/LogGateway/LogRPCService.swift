@@ -42,7 +42,7 @@ public struct LogRPCService: Sendable {
 
   /// The log and the caller's rights, if the caller may perform an operation on a resource. Calls have no other way to the log. Those
   /// that find their resources in the log or in a stream begin with the cluster, and then check each of them.
-  func authorize(
+  private func authorize(
     _ call: GRPCCall, _ operation: LogOperation, on resource: LogResource
   ) async throws(GRPCStatus) -> (log: EventLog, rights: LogAccess.Rights) {
     let rights = try await configuration.rights(of: call)
@@ -510,7 +510,7 @@ extension LogRPCService {
   }
 
   /// Refuses an offset that follows records which the log has lost.
-  func requireRecords(before offset: LogOffset, of timeline: UInt32, in id: PartitionID, _ log: EventLog)
+  private func requireRecords(before offset: LogOffset, of timeline: UInt32, in id: PartitionID, _ log: EventLog)
     async throws(GRPCStatus)
   {
     guard let origin = TopicTimeline.ID(value: timeline) else { return }

@@ -367,7 +367,7 @@ public struct VolumeServerConfiguration: Sendable {
 
 extension VolumeServer {
   /// Opens the shards in the directories of `store`.
-  static func openShards(
+  private static func openShards(
     beside store: VolumeStore, _ configuration: VolumeServerConfiguration, _ lowPriorityPool: BlockingPool?,
     _ onChange: @escaping @Sendable (ShardChange) -> Void, _ master: MasterClient, _ logger: Logger
   ) async throws(NeedleError) -> ErasureStore {
@@ -401,7 +401,7 @@ extension VolumeServer {
   }
 
   /// Logs the damage that did not keep shards from being mounted.
-  func logDamagedShards() {
+  private func logDamagedShards() {
     for volume in shards.open.map(\.volume) {
       guard let damage = volume.evidentDamage else { continue }
       logger.error(
@@ -424,7 +424,7 @@ extension VolumeServer {
   }
 
   /// Deletes erasure-coded volumes whose TTL has expired.
-  func sweepExpiredShards() async {
+  private func sweepExpiredShards() async {
     do {
       try await shards.sweepExpired { volume in
         logger.info(

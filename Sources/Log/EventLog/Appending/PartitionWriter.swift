@@ -605,7 +605,7 @@ final class PartitionWriter {
 extension PartitionWriter {
   /// Returns the range of batches, starting at `from`, that fit into the active segment. Rolls the segment if
   /// no batch fits.
-  func nextRun(
+  private func nextRun(
     _ batches: ContiguousArray<RecordBatchHeader>, from: Int
   ) throws(FileError) -> Range<Int> {
     guard let segment else { preconditionFailure("nothing is written to a partition that has stopped") }
@@ -636,10 +636,10 @@ extension PartitionWriter {
   }
 
   /// The next segment is preallocated once the active one is a quarter full.
-  static let preallocationDivisor = 4
+  private static let preallocationDivisor = 4
   /// The average write size from which preallocation stops. Preallocated bytes are written twice, which for
   /// larger writes costs more than the cheaper syncs save.
-  static let preallocatedWriteBytesMaximum = 256 << 10
+  private static let preallocatedWriteBytesMaximum = 256 << 10
   static let blockBytes = 4096
   private static let preallocationMaximum = 8 << 20
 }

@@ -58,7 +58,7 @@ public final class EventLog: Sendable {
   let metadata: Partition
   let state: LockedValue<State>
   /// Serializes changes of topics.
-  let mutex = AsyncMutex()
+  private let mutex = AsyncMutex()
   private let lock: LockedValue<FileLock?>
   /// Changes that were prepared, but that the internal topic did not have when the log was opened.
   private let interruptedChanges: [TopicEntry]

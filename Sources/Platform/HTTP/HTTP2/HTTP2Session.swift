@@ -33,13 +33,13 @@ public final class HTTP2Session: @unchecked Sendable {
   /// The header section being received and its stream; 0 for none.
   @exclusivity(unchecked)
   var block = HTTP2HeaderBlock()
-  var blockStream: Int32 = 0
+  private var blockStream: Int32 = 0
   /// The time in nanoseconds when the current header section began.
   public internal(set) var blockBegan: UInt64?
   /// CONTINUATION frames of the current header section.
   var continuations = 0
   /// Payload bytes of the current DATA frame.
-  var frameBytes = 0
+  private var frameBytes = 0
   /// Time of arrival of the bytes being processed, in nanoseconds.
   var now: UInt64 = 0
   /// The output of the current `send` call.
@@ -60,7 +60,7 @@ public final class HTTP2Session: @unchecked Sendable {
   var windowUpdatesEarned = 0
   /// PING frames that do not count: gRPC clients send one for received data to estimate the bandwidth-delay
   /// product.
-  var pingsEarned = 0
+  private var pingsEarned = 0
   var ignoredFrames: TokenBucket
 
   /// Creates a session with its SETTINGS ready to send.
@@ -701,7 +701,7 @@ extension HTTP2Session {
   ///
   /// Some clients, such as curl 7.88, lose a response that they read together with the reset. So a PING is sent behind the
   /// response, and its acknowledgement causes the reset.
-  func limitDraining(of stream: HTTP2Stream) {
+  private func limitDraining(of stream: HTTP2Stream) {
     guard stream.drainBytesLeft < 0, stream.hasSentEnd, !stream.hasEnded, !stream.awaitsReset else { return }
     stream.awaitsReset = true
     let result = withUnsafeBytes(of: UInt64(stream.id)) {
@@ -717,7 +717,7 @@ extension HTTP2Session {
     submitReset(stream.id, code)
   }
 
-  func submitReset(_ id: Int32, _ code: HTTP2ErrorCode) {
+  private func submitReset(_ id: Int32, _ code: HTTP2ErrorCode) {
     let result = nghttp2_submit_rst_stream(handle, UInt8(NGHTTP2_FLAG_NONE.rawValue), id, code.rawValue)
     if result != 0 { end(.library(code: Int(result))) }
   }

@@ -78,16 +78,16 @@ public final class EventLoop: TaskExecutor, @unchecked Sendable {
   /// Runs blocking work: cold pages of files, name resolution.
   public let pool: BlockingPool
 
-  let epoll: Int32
-  let wakeup: Int32
+  private let epoll: Int32
+  private let wakeup: Int32
   let core: UnsafeMutablePointer<Core>
   let jobs: UnsafeMutablePointer<JobQueue>
   let remote = LockedValue(Remote())
-  let wakeState = Atomic<UInt8>(WakeState.awake)
-  let tracked = LockedValue(TrackedTasks())
-  let published = LockedValue(EventLoopStatistics())
+  private let wakeState = Atomic<UInt8>(WakeState.awake)
+  private let tracked = LockedValue(TrackedTasks())
+  private let published = LockedValue(EventLoopStatistics())
   /// The clock of the thread's CPU time, while the thread runs.
-  let cpuClock = LockedValue<clockid_t?>(nil)
+  private let cpuClock = LockedValue<clockid_t?>(nil)
 
   /// Creates a loop and starts its thread, which runs until `shutdown`.
   public static func start(
@@ -726,7 +726,7 @@ extension EventLoop {
     thread?.join()
   }
 
-  func cancelTrackedTasks() {
+  private func cancelTrackedTasks() {
     let tasks = tracked.withLock { tracked in
       tracked.isStopping = true
       return Array(tracked.tasks.values)
@@ -929,7 +929,7 @@ extension EventLoop {
     }
   }
 
-  func closeDescriptor(_ descriptor: Int32, generation: UInt32) {
+  private func closeDescriptor(_ descriptor: Int32, generation: UInt32) {
     unregisterDescriptor(descriptor, generation: generation)
     // Linux frees the number even when close fails, so a retry could close another file.
     Glibc.close(descriptor)

@@ -439,7 +439,7 @@ extension DeclarationRegistry {
 
   /// Grants on a name, and the projections that read its changes, were checked against its sources at that time. So a name never gains
   /// a reserved source, not even after a drop.
-  func requireNoNewReservedSource(in declaration: Declaration) throws {
+  private func requireNoNewReservedSource(in declaration: Declaration) throws {
     let (name, log) = (declaration.name, context.log)
     // A real change topic could take the place of such a topic later.
     for topic in declaration.topics where log.hasTopic(topic) && log.changeSources(of: topic.text) == nil {
@@ -463,7 +463,7 @@ extension DeclarationRegistry {
   }
 
   /// Dead letters go to an ordinary topic, which a right on all topics opens.
-  func requireNoReservedSource(ofLettersFrom topics: [TopicName]) throws {
+  private func requireNoReservedSource(ofLettersFrom topics: [TopicName]) throws {
     guard let topic = origins(of: topics).sorted().first(where: context.settings.reserved.contains(topic:))
     else { return }
     throw DeclaredProjectionError(

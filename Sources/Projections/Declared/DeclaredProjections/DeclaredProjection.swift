@@ -187,7 +187,7 @@ public final class DeclaredProjection: Sendable {
     }
   }
 
-  func clearFailure(_ side: WritableKeyPath<State, Side>) {
+  private func clearFailure(_ side: WritableKeyPath<State, Side>) {
     if state.withLock({ $0[keyPath: side].failure != nil }) { update { $0[keyPath: side].failure = nil } }
   }
 
@@ -249,7 +249,7 @@ public final class DeclaredProjection: Sendable {
   }
 
   /// True if a database server has taken back commits or a swap, as it does in a restore.
-  func wasRestored() async throws -> Bool {
+  private func wasRestored() async throws -> Bool {
     guard snapshots == nil else { return false }
     let (live, stopped) = state.withLock { ($0.live.tables, $0.build.failure == nil ? nil : $0.build.tables) }
     for case let tables? in [live, stopped] where try await tables.hasLostCommits() { return true }
@@ -350,7 +350,7 @@ public final class DeclaredProjection: Sendable {
   }
 
   /// Returns the step that brings the tables in use to a revision, and takes the step if it needs no other generation.
-  func revise(to target: Revision) async throws -> TablesLifeCycle.Step {
+  private func revise(to target: Revision) async throws -> TablesLifeCycle.Step {
     guard let live else { return .rebuild }
     let goal = try live.goal(target)
     let step = state.withLock { $0.lifeCycle.step(towards: goal) }
@@ -427,7 +427,7 @@ public final class DeclaredProjection: Sendable {
   }
 
   /// Tables that have stopped at an event are used if there are no better ones.
-  func hasNothingBetter(than stopped: OpenGeneration) -> Bool {
+  private func hasNothingBetter(than stopped: OpenGeneration) -> Bool {
     guard let old = live?.state else { return true }
     let number = stopped.state.revision.number
     if state.withLock({ $0.served == nil && $0.active == number }) { return true }
@@ -528,7 +528,7 @@ public final class DeclaredProjection: Sendable {
 /// that revision, builds it.
 extension DeclaredProjection {
   /// Returns true if the tables in use were replaced or revised.
-  func fallBack(from target: Revision, after error: any Error) async throws -> Bool {
+  private func fallBack(from target: Revision, after error: any Error) async throws -> Bool {
     guard error.isStop || context.log.hasDeleted(from: target.start, of: target) else { return false }
     let (active, intact) = state.withLock { state in
       (
@@ -691,7 +691,7 @@ extension DeclaredProjection {
   /// A hold is one such interval behind the tables, because a power cut may take back SQLite's latest commits.
   private static let holdInterval = Duration.seconds(60)
 
-  func keepSnapshots() async throws {
+  private func keepSnapshots() async throws {
     guard let snapshots else { return }
     // Each attempt may fill the disk for a moment.
     if state.withLock({ $0.snapshots.failure != nil }) {
@@ -723,7 +723,7 @@ extension DeclaredProjection {
     return snapshots?.base(of: revision)
   }
 
-  func maintain() async throws {
+  private func maintain() async throws {
     var (held, heldAt, movedAt) = (Positions(), context.time.monotonic, context.time.monotonic)
     var seen = Positions()
     while true {
@@ -777,7 +777,7 @@ extension DeclaredProjection {
     }
   }
 
-  func sendDeadLetters(of tables: OpenGeneration, holdsLog: Bool, commitsAlways: Bool) async throws {
+  private func sendDeadLetters(of tables: OpenGeneration, holdsLog: Bool, commitsAlways: Bool) async throws {
     guard context.log.acceptsAppends, state.withLock({ $0.served != nil }) else { return }
     await sending.lock()
     defer { sending.unlock() }
@@ -798,7 +798,7 @@ extension DeclaredProjection {
   }
 
   /// Keeps retention from deleting the events from some positions on.
-  func hold(_ positions: Positions, onlyIfEarlier: Bool) async throws {
+  private func hold(_ positions: Positions, onlyIfEarlier: Bool) async throws {
     let (log, consumer) = (context.log, try Self.consumer(of: name))
     // In a cluster, a position of this kind belongs to one node, as tables in SQLite do.
     let kind: ConsumerKind = log.replica != nil && context.models.snapshotStore != nil ? .snapshot : .consumer
@@ -893,7 +893,7 @@ extension DeclaredProjection {
   }
 
   /// Asks the leader whether its build has stopped. Such a build may have no tables that could store the error.
-  func observeBuild() async {
+  private func observeBuild() async {
     var cause = ""
     if let fetch = context.settings.fetchBuildFailure, context.engine.observesTables,
       state.withLock({ $0.mayNeedBuild })
@@ -907,7 +907,7 @@ extension DeclaredProjection {
   }
 
   /// Stores a limit or a loss that has stopped the leader, so that the followers report it too.
-  func shareError() async throws {
+  private func shareError() async throws {
     let live = state.withLock { $0.live }
     guard context.log.replica != nil, let tables = live.tables, tables.store.isShared else { return }
     let text = (live.failure as? DeclaredProjectionError)?.description ?? ""

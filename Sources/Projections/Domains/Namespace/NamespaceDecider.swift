@@ -166,7 +166,7 @@ struct NamespaceDecider {
   }
 
   /// Refuses to make a file look like an unfinished upload, which the next start would remove for good.
-  func checkNotUpload(_ name: ByteBuffer, of attributes: FileAttributes) throws(DecisionFailure) {
+  private func checkNotUpload(_ name: ByteBuffer, of attributes: FileAttributes) throws(DecisionFailure) {
     if FileName.isUpload(name, of: attributes.fileID) {
       throw refuse(.invalid, "the name is reserved for the upload of this file")
     }

@@ -281,7 +281,7 @@ struct NamespaceProjector {
       "UPDATE file_system SET next_number = ?1 WHERE single = 1 AND next_number < ?1", InodeNumber(last + 1))
   }
 
-  func setEntry(_ name: ByteBuffer, in directory: UInt64, to inode: UInt64) throws(DatabaseError) {
+  private func setEntry(_ name: ByteBuffer, in directory: UInt64, to inode: UInt64) throws(DatabaseError) {
     try keep(entry: name, in: InodeNumber(directory))
     try tables.write(
       "UPDATE entries SET inode = ?3, since = (SELECT last_snapshot FROM file_system) WHERE directory = ?1 AND name = ?2",
@@ -329,7 +329,7 @@ struct NamespaceProjector {
   }
 
   /// Changes the link count of a directory, since each subdirectory is a link to its parent.
-  func countSubdirectories(_ change: Int, of directory: UInt64) throws(DatabaseError) {
+  private func countSubdirectories(_ change: Int, of directory: UInt64) throws(DatabaseError) {
     try keep(InodeNumber(directory))
     try tables.write(
       "UPDATE inodes SET links = links + ?2, since = (SELECT last_snapshot FROM file_system) WHERE inode = ?1",
@@ -497,7 +497,7 @@ extension NamespaceProjector {
 
   /// Removes stripes. The inode must have been kept first: its last kept row tells which snapshots have the
   /// file, so that snapshots which were taken after its deletion do not hold its content.
-  func removeStripes(_ indexes: Range<UInt64>, of inode: InodeNumber) throws(DatabaseError) {
+  private func removeStripes(_ indexes: Range<UInt64>, of inode: InodeNumber) throws(DatabaseError) {
     let (first, end) = (Int64(clamping: indexes.lowerBound), Int64(clamping: indexes.upperBound))
     try tables.write(
       """
@@ -527,7 +527,7 @@ extension NamespaceProjector {
 /// A row is counted with the sign -1 before it is changed or removed, and with 1 after it is changed or added.
 extension NamespaceProjector {
   /// Runs a change that may take the last name of a file, or give a deleted file a name.
-  func recounting(_ inode: InodeNumber, if isNeeded: Bool, _ change: () throws(DatabaseError) -> Void)
+  private func recounting(_ inode: InodeNumber, if isNeeded: Bool, _ change: () throws(DatabaseError) -> Void)
     throws(DatabaseError)
   {
     guard isNeeded else { return try change() }

@@ -393,7 +393,7 @@ extension Repairer {
   typealias Relocated = [StripeID: Result<StoredStripe, FileOperationError>]
 
   /// Lets `change` write chunks of stripes, stores their location, and removes the chunks that they replace.
-  func relocate(_ batch: [ListedStripe], _ change: Change) async -> Relocated {
+  private func relocate(_ batch: [ListedStripe], _ change: Change) async -> Relocated {
     // Copied files and snapshots share chunks, so stripes with the same name are relocated one after another.
     var (turns, counts) = ([[ListedStripe]](), [StripeName: Int]())
     for listed in batch {
@@ -411,7 +411,7 @@ extension Repairer {
     return relocated
   }
 
-  func relocate(_ id: StripeID, _ change: (StoredStripe) async throws(ChunkError) -> StoredStripe)
+  private func relocate(_ id: StripeID, _ change: (StoredStripe) async throws(ChunkError) -> StoredStripe)
     async throws(FileOperationError)
   {
     guard let listed = try await service.stripe(id) else { return }

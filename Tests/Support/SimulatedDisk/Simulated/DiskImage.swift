@@ -40,8 +40,8 @@ struct SimulatedHandle: Sendable {
 /// A file system in memory as one value: files, directories, descriptors and changes that are not durable
 /// yet. Copying it takes a snapshot. `SimulatedFileSystemBackend` adds a lock and a `FaultPlan`.
 struct DiskImage: Sendable {
-  static let root = 1
-  static let descriptorsMaximum = 65_536
+  private static let root = 1
+  private static let descriptorsMaximum = 65_536
   static let fileBytesMaximum = 1 << 44
   /// The alignment of memory, offset and length for direct I/O.
   static let sectorBytes = 512
@@ -64,7 +64,7 @@ struct DiskImage: Sendable {
 
   var freePages: Int { max(0, capacityPages - usedPages) }
 
-  mutating func makeInode() -> Int {
+  private mutating func makeInode() -> Int {
     defer { nextInode += 1 }
     return nextInode
   }
@@ -76,7 +76,7 @@ struct DiskImage: Sendable {
 
   // MARK: Descriptors
 
-  mutating func makeHandle(_ handle: SimulatedHandle) -> FileDescriptor {
+  private mutating func makeHandle(_ handle: SimulatedHandle) -> FileDescriptor {
     let descriptor = FileDescriptor(rawValue: nextDescriptor)
     // Numbers are not reused, so a stale descriptor is invalid.
     nextDescriptor += 1

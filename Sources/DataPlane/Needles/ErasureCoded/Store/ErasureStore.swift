@@ -30,9 +30,9 @@ public final class ErasureStore: Sendable {
   let locks = KeyedMutex<VolumeID>()
   /// The deletions that shards have taken since their decoding began, and that the decoded volume still lacks. They need not be
   /// durable: after a restart the shards serve the volume, and are decoded again.
-  let lateDeletions = LockedValue<[VolumeID: Set<NeedleID>]>([:])
+  private let lateDeletions = LockedValue<[VolumeID: Set<NeedleID>]>([:])
   /// The shards that the last scan of the directories found and could not mount.
-  let unmountable = LockedValue<[VolumeID: Set<Int>]>([:])
+  private let unmountable = LockedValue<[VolumeID: Set<Int>]>([:])
   /// The entries of a volume are in the order of their directories.
   private let table = LockedValue<[VolumeID: [MountedShards]]>([:])
 
@@ -84,7 +84,7 @@ public final class ErasureStore: Sendable {
   // MARK: Changes
 
   /// Adds an open volume, and replaces the entry that it has for the directory.
-  func put(_ entry: MountedShards) {
+  private func put(_ entry: MountedShards) {
     table.withLock { table in
       var open = table[entry.volume.id, default: []].filter { $0.location !== entry.location }
       open.append(entry)
@@ -105,7 +105,7 @@ public final class ErasureStore: Sendable {
   }
 
   /// Updates the number of mounted shards, which occupy slots of volumes.
-  func countShards(in location: DiskLocation) {
+  private func countShards(in location: DiskLocation) {
     location.shardCount = open.reduce(0) { $0 + ($1.location === location ? $1.volume.shards.count : 0) }
   }
 
@@ -749,7 +749,7 @@ extension ErasureStore {
     }
   }
 
-  func deleteAllLocked(
+  private func deleteAllLocked(
     _ id: VolumeID, _ collection: String, encodedBefore time: Int64 = 0
   ) async throws(ErasureError) {
     unmountLocked(id, Array(0..<ShardCounts.shardsMaximum), encodedBefore: time)

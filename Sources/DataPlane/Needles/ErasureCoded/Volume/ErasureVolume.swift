@@ -478,7 +478,7 @@ extension ErasureVolume {
 
   /// Reads a record from mounted shards. Pieces of lost shards are reconstructed only from data in memory:
   /// another server may have the shard, and one read over the network is faster than many from the disk.
-  func readLocally(_ pieces: [ShardRange]) async throws(ErasureError) -> LocalRecord {
+  private func readLocally(_ pieces: [ShardRange]) async throws(ErasureError) -> LocalRecord {
     let sources = state.withLock { state in pieces.map { source(of: $0, in: state) } }
     let readBytes = zip(pieces, sources).reduce(0) { sum, next in
       switch next.1 {

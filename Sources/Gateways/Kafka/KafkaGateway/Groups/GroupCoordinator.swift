@@ -442,7 +442,7 @@ final class GroupCoordinator: Sendable {
   static let metadataBytesMaximum = 4096
 
   /// Notes whether a group has members, which its offsets are kept for.
-  func noteMembers(of id: String, _ state: inout State) {
+  private func noteMembers(of id: String, _ state: inout State) {
     state.emptySince[id] = nil
     state.record(state.groups[id] ?? ClassicGroup(id: id, limits: limits), wall: time.wall.milliseconds)
   }

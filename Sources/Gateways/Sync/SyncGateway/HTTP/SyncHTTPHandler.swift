@@ -173,7 +173,7 @@ extension HTTPError {
 }
 
 extension SyncHTTPHandler {
-  static let federationPath = "/api/v1/federation/"
+  private static let federationPath = "/api/v1/federation/"
 
   /// Upgrades the connection of another server, which has to sign its request.
   func servePeer(_ exchange: inout Exchange) async throws(HTTPError) {
@@ -192,7 +192,7 @@ extension SyncHTTPHandler {
   }
 
   /// Responds with the trusted servers, or with the usage of one of them.
-  func respondAboutPeers(to exchange: inout Exchange) async throws(HTTPError) {
+  private func respondAboutPeers(to exchange: inout Exchange) async throws(HTTPError) {
     guard service.federation.isEnabled else { return try await exchange.respond(HTTPResponse(404)) }
     guard [.get, .head].contains(exchange.request.method) else { throw .methodNotAllowed([.get, .head]) }
     let segments = try exchange.request.pathSegments().dropFirst(3)

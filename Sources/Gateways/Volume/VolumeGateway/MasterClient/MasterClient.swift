@@ -32,8 +32,8 @@ public final class MasterClient: Sendable {
   let changes: ChangeQueue
   let shared = LockedValue(Shared())
   let locations: VolumeLookupCache
-  let shardLocations: ShardLookupCache
-  let disconnections: MetricFamily<Counter>
+  private let shardLocations: ShardLookupCache
+  private let disconnections: MetricFamily<Counter>
   let logger: Logger
 
   public init(

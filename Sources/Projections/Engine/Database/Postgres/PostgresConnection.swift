@@ -55,15 +55,15 @@ final class PostgresConnection {
   /// The first failure that was not thrown yet, or that ended the transaction.
   var failure: DatabaseError?
   /// The error that has made the connection unusable.
-  var connectionError: DatabaseError?
+  private var connectionError: DatabaseError?
   /// True if requests were sent since the last sync.
   var needsSync = false
   /// Requests sent since the last sync or flush request.
-  var sentSinceFlush = 0
+  private var sentSinceFlush = 0
   /// True between the result of the first pending request and the end of its reply.
-  var hasFirstAnswered = false
+  private var hasFirstAnswered = false
   /// Bytes of dropped rows of the current reply.
-  var droppedBytes = 0
+  private var droppedBytes = 0
   /// The receiver of the results of users' writes.
   var eventWriter: EventWriter?
   /// The timeout that was last set for the statements of users.
@@ -118,7 +118,7 @@ final class PostgresConnection {
     close()
   }
 
-  func lose(_ error: DatabaseError) {
+  private func lose(_ error: DatabaseError) {
     guard connectionError == nil else { return }
     connectionError = error
     failure = failure ?? error
@@ -246,7 +246,7 @@ final class PostgresConnection {
   }
 
   /// Makes the server send its buffered replies.
-  func requestReplies() throws(DatabaseError) {
+  private func requestReplies() throws(DatabaseError) {
     guard sentSinceFlush > 0 else { return }
     try checkSent(PQsendFlushRequest(handle.connection))
     sentSinceFlush = 0
@@ -254,7 +254,7 @@ final class PostgresConnection {
 
   /// Treats a failure to send as a lost connection. libpq fails to send only on a broken connection, as the
   /// arguments were validated before.
-  func checkSent(_ result: Int32) throws(DatabaseError) {
+  private func checkSent(_ result: Int32) throws(DatabaseError) {
     if result == 1 { return }
     let error = DatabaseError.disconnected(target: target, reason: handle.errorMessage)
     lose(error)
@@ -396,7 +396,7 @@ final class PostgresConnection {
 /// replies stops reading statements.
 extension PostgresConnection {
   /// The limit of unwanted rows that are read and dropped; beyond it, reconnecting is cheaper.
-  static let droppedBytesMaximum = 64 << 20
+  private static let droppedBytesMaximum = 64 << 20
 
   /// Waits until at most half of the pipeline's limits is pending, and throws the first failure.
   func flushPipeline() async throws(DatabaseError) {
@@ -699,7 +699,7 @@ extension PostgresConnection {
   }
 
   /// Sends the deferred BEGIN.
-  func sendBegin() throws(DatabaseError) {
+  private func sendBegin() throws(DatabaseError) {
     guard case .begun(let mode) = transaction else { return }
     // Statements sent before BEGIN are not part of the transaction.
     try sendSync()
@@ -834,7 +834,7 @@ extension PostgresConnection {
 
   // MARK: The session
 
-  func setSession() async throws(DatabaseError) {
+  private func setSession() async throws(DatabaseError) {
     var values: [(String, String)] = [
       ("statement_timeout", String(settings.statementTimeout.wholeMilliseconds)),
       ("lock_timeout", String(settings.lockTimeout.wholeMilliseconds)),
