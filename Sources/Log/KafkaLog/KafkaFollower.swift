@@ -317,9 +317,9 @@ package final class KafkaFollower: @unchecked Sendable {
       if readers[id] == nil, wanted[id] != nil { readers[id] = try await open(id, bounds, in: log) }
       guard var reader = readers.removeValue(forKey: id) else { continue }
       try reader.machine.complete(bounds)
-      let isShared = reader.partition.isWrittenByAllNodes
+      let hasOtherWriters = reader.partition.isWrittenByAllNodes
       if reader.machine.needsSeek
-        || !reader.isAssigned && (isShared || reader.machine.position < bounds.kafkaEnd)
+        || !reader.isAssigned && (hasOtherWriters || reader.machine.position < bounds.kafkaEnd)
       {
         (reader.isAssigned, needsAssignment) = (true, true)
       }
@@ -334,7 +334,7 @@ package final class KafkaFollower: @unchecked Sendable {
       }
       // A shared partition is stored only up to its known bounds. The open transaction of another writer can
       // hide newer bounds until an election, and a node that is ahead of the bounds cannot lead.
-      let batches = reader.machine.takeWholeBatches(upTo: isShared ? bounds.end : .max)
+      let batches = reader.machine.takeWholeBatches(upTo: hasOtherWriters ? bounds.end : .max)
       if !batches.isEmpty { work.append((reader.partition, batches)) }
       readers[id] = reader
     }

@@ -104,7 +104,7 @@ public final class FilesRPCService: Sendable {
     try await takeNotices(of: call, client)
     let output = try await attempt(call) { () throws(FileOperationError) in
       // Administration takes long, and moves and deletes chunks.
-      try await RequestBarrier.scope(isShared: access != .administration) { () throws(FileOperationError) in
+      try await RequestBarrier.scope(passesOnce: access != .administration) { () throws(FileOperationError) in
         try await body(client)
       }
     }

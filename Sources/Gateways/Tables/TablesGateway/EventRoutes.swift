@@ -151,7 +151,7 @@ struct EventRoutes: Sendable {
     guard offset >= partition.extent().first.value else { return [] }
     // With PostgreSQL, a follower's log may be behind the tables.
     if offset >= partition.extent().end.value {
-      try await RequestBarrier.scope(isShared: false) { try await log.passBarrier() }
+      try await RequestBarrier.scope(passesOnce: false) { try await log.passBarrier() }
     }
     var options = BatchReader.Options()
     options.blockBytes = 16 << 10

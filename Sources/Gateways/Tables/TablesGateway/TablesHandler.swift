@@ -87,7 +87,7 @@ public final class TablesHandler: HTTPHandler {
     case .projections, .projection, .openAPI: return try await describe(path, to: client, &exchange)
     case .changes:
       // A stream must end when its client is revoked, or its node is cut off.
-      return try await RequestBarrier.scope(isShared: false) {
+      return try await RequestBarrier.scope(passesOnce: false) {
         try await follow(path.projection, query, client, &exchange)
       }
     case .append: return try await events.append(to: path.projection, query, client, &exchange)

@@ -7,8 +7,8 @@ struct BatchDraft {
   /// The header, which is complete except for the length and the checksum.
   var header: RecordBatchHeader
   var recordBytes = 0
-  /// True if other appends may add records: batches of idempotent producers are not shared.
-  let isShared: Bool
+  /// False for the batches of idempotent producers, and for batches that a client has encoded.
+  let takesMoreAppends: Bool
   /// True if a client has encoded the batch: it is stored as it is.
   var isEncoded = false
 
@@ -54,7 +54,7 @@ struct BatchArena: ~Copyable {
   borrowing func placement(
     of records: UnsafeBufferPointer<Record>, now: Int64, beginsBatch: Bool, batchBytesMaximum: Int
   ) -> Placement {
-    if !beginsBatch, let last = drafts.last, last.isShared {
+    if !beginsBatch, let last = drafts.last, last.takesMoreAppends {
       let count = Int(last.header.recordCount)
       let bytes = Self.byteCount(
         of: records, now: now, baseTimestamp: last.header.baseTimestamp, firstDelta: count)
@@ -87,7 +87,7 @@ struct BatchArena: ~Copyable {
         header.producerEpoch = producer.epoch
         header.baseSequence = producer.sequence
       }
-      drafts.append(BatchDraft(start: usedBytes, header: header, isShared: producer == nil))
+      drafts.append(BatchDraft(start: usedBytes, header: header, takesMoreAppends: producer == nil))
     }
     let index = drafts.count - 1
     var draft = drafts[index]
@@ -130,7 +130,7 @@ struct BatchArena: ~Copyable {
     drafts.append(
       BatchDraft(
         start: start, header: header, recordBytes: header.totalBytes - RecordBatchHeader.byteCount,
-        isShared: false, isEncoded: true))
+        takesMoreAppends: false, isEncoded: true))
   }
 
   /// Removes the batches, and shrinks memory that was mostly unused.

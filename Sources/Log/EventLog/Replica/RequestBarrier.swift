@@ -9,11 +9,11 @@ public enum RequestBarrier {
 
   /// Runs the work for a request that has arrived.
   ///
-  /// - Parameter isShared: false for a part of the work that has to pass a barrier each time.
+  /// - Parameter passesOnce: false for a part of the work that has to pass a barrier each time.
   public static func scope<Output, Failure: Error>(
-    isShared: Bool = true, _ body: () async throws(Failure) -> Output
+    passesOnce: Bool = true, _ body: () async throws(Failure) -> Output
   ) async throws(Failure) -> Output {
-    try await run(body, with: isShared ? LockedValue(false) : nil)
+    try await run(body, with: passesOnce ? LockedValue(false) : nil)
   }
 
   /// Runs reads that only prepare a command, whose commit proves more than a barrier. The caller must pass a barrier before it responds

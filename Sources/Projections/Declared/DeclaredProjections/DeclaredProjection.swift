@@ -438,7 +438,7 @@ public final class DeclaredProjection: Sendable {
   private func openBuild(of target: Revision) async throws -> OpenGeneration {
     var begun = state.withLock { $0.build.tables }
     // An emptied database lacks the tables of the last attempt. Opening them again creates them, or reports the error.
-    if let store = begun?.store, store.isShared, (try? await store.state()) == nil {
+    if let store = begun?.store, store.isPostgres, (try? await store.state()) == nil {
       begun = nil
     }
     if begun?.state.revision != target {
@@ -909,7 +909,7 @@ extension DeclaredProjection {
   /// Stores a limit or a loss that has stopped the leader, so that the followers report it too.
   private func shareError() async throws {
     let live = state.withLock { $0.live }
-    guard context.log.replica != nil, let tables = live.tables, tables.store.isShared else { return }
+    guard context.log.replica != nil, let tables = live.tables, tables.store.isPostgres else { return }
     let text = (live.failure as? DeclaredProjectionError)?.description ?? ""
     let stored = tables.sharedError.withLock { $0 } ?? tables.state.values[TablesState.Key.error] ?? ""
     if text == stored { return }

@@ -197,7 +197,7 @@ struct HandlerTimer {
     histograms = declaration.handlers.map { context.metrics.statements.with(declaration.name.text, $0.label) }
     time = context.time
     // In PostgreSQL a measurement empties the pipeline.
-    meanGap = store.isShared ? 2048 : 128
+    meanGap = store.isPostgres ? 2048 : 128
   }
 
   /// A fixed gap would always meet the same handler if events come in a cycle.

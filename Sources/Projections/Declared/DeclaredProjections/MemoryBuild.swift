@@ -21,7 +21,7 @@ struct MemoryBuild: Sendable {
     let (server, limit) = (tables.store, context.cacheBytesPerStore)
     let goal = try await tables.state.reachableEnds(in: context.log)
     let distance = tables.state.positions.distance(to: goal)
-    guard server.isShared, distance >= Self.eventsMinimum else { return }
+    guard server.isPostgres, distance >= Self.eventsMinimum else { return }
     // Copying a row costs about as much as applying an event.
     guard try await server.change({ try await $0.reader.size() }) < min(limit / 2, (1 << 20) + 32 * distance)
     else { return }

@@ -82,7 +82,7 @@ final class OpenGeneration: Sendable {
     return try await store.read(isBrief: isBrief) { tables throws(DatabaseError) in
       let (commit, isOutdated) = self.last.withLock { $0 }
       var version = commit.version
-      if self.store.isShared {
+      if self.store.isPostgres {
         version.positions = try await Self.positions(in: tables, notBefore: before.state).tokens
       } else if isOutdated || commit !== before {
         // SQLite has taken its snapshot by now. Unless a commit has begun meanwhile, its position is known without a query.

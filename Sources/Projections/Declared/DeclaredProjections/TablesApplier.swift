@@ -105,7 +105,7 @@ final class TablesApplier {
     limits.sizeBytesMaximum = min(limits.sizeBytesMaximum, sizeBytesMaximum)
     runner = HandlerRunner(
       declaration, observing: publishers.map(\.relation), limits: limits)
-    runner.isRemote = store.isShared
+    runner.isRemote = store.isPostgres
     runner.clock = context.time
     if generation != nil { runner.timer = HandlerTimer(declaration, in: store, context) }
     let reader = OrderedReader(
@@ -113,7 +113,7 @@ final class TablesApplier {
       orderOffset: state.orderOffset)
     reader.external.resume(state)
     reader.transactions.logger = counts?.logger
-    if generation != nil && context.log.replica != nil && !store.isShared {
+    if generation != nil && context.log.replica != nil && !store.isPostgres {
       reader.historyTopics = Set(declaration.topics.filter(declaration.needsHistory))
     }
     input = ThreadConfined((reader, HandlerDecoder(declaration)))
@@ -297,7 +297,7 @@ final class TablesApplier {
     var range = start..<chunk.decoded.events.count
     do {
       try await store.write(orThrow: { $0 as any Error }) { tables in
-        if store.isShared { try await requireKnownPositions(tables) }
+        if store.isPostgres { try await requireKnownPositions(tables) }
         while true {
           var new = state
           _ = try await write(&chunk, range, endingAt: nil, to: tables, &new)
@@ -399,7 +399,7 @@ final class TablesApplier {
   {
     var new = state
     let (decoded, applied) = try await store.write(orThrow: { $0 as any Error }) { tables in
-      if store.isShared { try await requireKnownPositions(tables) }
+      if store.isPostgres { try await requireKnownPositions(tables) }
       let (decoded, applied) = try await body(tables, &new)
       for publisher in publishers {
         if runner.writer.hasDroppedChanges {

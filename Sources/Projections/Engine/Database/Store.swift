@@ -21,8 +21,8 @@ public final class Store: Sendable {
     self.loop = loop
   }
 
-  /// True if other processes may use the same tables.
-  public var isShared: Bool { if case .postgres = backend { true } else { false } }
+  /// True for tables in PostgreSQL, which other processes may use too.
+  public var isPostgres: Bool { if case .postgres = backend { true } else { false } }
 
   // MARK: Transactions
 

@@ -48,7 +48,7 @@ extension FileService {
   func confirmLeadership() async throws(FileOperationError) {
     guard chunks.isInCluster else { return }
     // The request's own barrier may be older than the failure or the lock.
-    do { try await RequestBarrier.scope(isShared: false) { try await namespace.passBarrier() } } catch {
+    do { try await RequestBarrier.scope(passesOnce: false) { try await namespace.passBarrier() } } catch {
       throw FileOperationError(.interrupted, "\(error)")
     }
   }

@@ -71,7 +71,7 @@ final class Appender: @unchecked Sendable {
       } else {
         var draft = empty
         try await applier.store.write(orThrow: { $0 as any Error }) { tables in
-          if applier.store.isShared { try await applier.requireKnownPositions(tables) }
+          if applier.store.isPostgres { try await applier.requireKnownPositions(tables) }
           for request in requests { try await draft.add(request, reading: tables.reader) }
         }
         outcomes = try await append(draft, at: nil)

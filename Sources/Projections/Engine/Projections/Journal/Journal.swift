@@ -121,7 +121,7 @@ public final class Journal: Sendable {
         .offsetOutOfRange
       {
         // The leader has flushed and deleted the entry meanwhile.
-        try await RequestBarrier.scope(isShared: false) { try await log.passBarrier() }
+        try await RequestBarrier.scope(passesOnce: false) { try await log.passBarrier() }
         end = topic.extent().end.value
       }
     }
@@ -236,7 +236,7 @@ public final class Journal: Sendable {
     defer { transactionMutex.unlock() }
     guard hasPendingEvents else { return nil }
     // SQLite's connection works on any thread. A query that fails there is repeated below, where its transaction can be ended.
-    if isBrief, let (tables, store) = transaction.value.open, !store.isShared {
+    if isBrief, let (tables, store) = transaction.value.open, !store.isPostgres {
       let result = await Result { () async throws(DatabaseError) in try await body(tables.reader) }
       if case .success(let output) = result { return output }
       try await loop.runUncancelled { [self] () throws(EngineError) in

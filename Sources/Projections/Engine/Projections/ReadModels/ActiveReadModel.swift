@@ -44,7 +44,7 @@ final class ActiveReadModel: Sendable {
     topicID: UUID?, skips: SkippedEvents, gaps: GapRule, log: EventLog, hasJournal: Bool, time: any TimeSource
   ) throws(EngineError) {
     replicated = log.replicated
-    isSpread = storage.store.isShared && positions.keys.contains { log.isWrittenByAllNodes($0.topic) }
+    isSpread = storage.store.isPostgres && positions.keys.contains { log.isWrittenByAllNodes($0.topic) }
     self.initialEnds = initialEnds
     self.topicID = topicID
     current = LockedValue(storage)
@@ -128,7 +128,7 @@ final class ActiveReadModel: Sendable {
       do {
         // Another node may act on the result with tables that it has already rebuilt, so the query checks
         // that no commits were lost.
-        return store.isShared && (notifiers.count > 1 || isObserved)
+        return store.isPostgres && (notifiers.count > 1 || isObserved)
           ? try await readChecked(store, body) : try await store.read(isBrief: isBrief, body)
       } catch .closed where store !== self.store {
         // The tables were swapped. The new tables are at least as recent.
@@ -175,7 +175,7 @@ final class ActiveReadModel: Sendable {
   /// Throws if the tables lack acknowledged events. Such tables would hide a client's own write, or grant a
   /// right that was revoked.
   func requireCurrent() throws(QueryError) {
-    if let cause = lifeCycle.damage, store.isShared { throw .outdated(partitions[0], cause: cause) }
+    if let cause = lifeCycle.damage, store.isPostgres { throw .outdated(partitions[0], cause: cause) }
     for (partition, notifier) in notifiers {
       if let cause = notifier.causeOfMissing { throw .outdated(partition, cause: cause) }
     }
@@ -185,7 +185,7 @@ final class ActiveReadModel: Sendable {
   /// failover.
   func checkPositions() async {
     let store = store
-    guard store.isShared else { return }
+    guard store.isPostgres else { return }
     do { try await readChecked(store) { _ in } } catch {
       if store === self.store { lifeCycle.note(.database(error)) }
     }

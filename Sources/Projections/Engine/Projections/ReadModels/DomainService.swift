@@ -106,7 +106,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
       RequestBarrier.renew()
       let accepted = try outcome.get()
       // The command has succeeded even if the tables are late, and queries wait for them. Shared tables have its events already.
-      if !tables.store.isShared { _ = await tables.reach(accepted.position) }
+      if !tables.store.isPostgres { _ = await tables.reach(accepted.position) }
       return accepted
     }
     return try await execute(command, id: id)

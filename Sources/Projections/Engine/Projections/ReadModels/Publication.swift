@@ -90,7 +90,7 @@ extension ProjectionEngine {
   func publish(_ service: any RunningProjection) async {
     let storage = service.tables.storage
     // The views of shared tables are left to the leader of a cluster.
-    if storage.isObserved || storage.store.isShared && log.replicated?.acceptsAppends == false { return }
+    if storage.isObserved || storage.store.isPostgres && log.replicated?.acceptsAppends == false { return }
     var failure: EngineError?
     do throws(EngineError) {
       let views = try await storage.store.createViews(of: service.definition)

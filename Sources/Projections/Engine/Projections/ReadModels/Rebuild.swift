@@ -178,7 +178,7 @@ extension ProjectionEngine {
   }
 
   private func finishRebuilt(_ store: Store, of service: any RunningProjection) async throws -> Positions {
-    if store.isShared { try await service.source.awaitLeader() }
+    if store.isPostgres { try await service.source.awaitLeader() }
     let reached = try await service.tables.catchUp(store, service.definition, from: service.source)
     for (partition, next) in reached {
       let seen = service.tables.notifier(partition).next

@@ -117,7 +117,7 @@ final class PartitionApplier<Applied: Projection> {
 
   /// Returns true, and advances `next`, if the tables are beyond the beginning of a gap.
   private func isApplied(_ gap: Range<LogOffset>) async throws(EngineError) -> Bool {
-    guard store.isShared else { return false }
+    guard store.isPostgres else { return false }
     let position = try await ProjectionEngine.positions(in: store, of: [partition])[partition] ?? 0
     if position <= gap.lowerBound.value { return false }
     recordApplied(before: position)
@@ -191,7 +191,7 @@ final class PartitionApplier<Applied: Projection> {
   /// Locks the partition's position until the end of the transaction, and returns it.
   func lockPosition(in tables: Tables) async throws(DatabaseError) -> Int64 {
     let position = try await EngineTables.lockPosition(partition, tables)
-    if store.isShared && position < next { throw EngineTables.lostCommits(of: partition.topic) }
+    if store.isPostgres && position < next { throw EngineTables.lostCommits(of: partition.topic) }
     return position
   }
 

@@ -98,7 +98,7 @@ package final class ViewReader: Sendable {
       do {
         return try await readers.read { reader throws(DatabaseError) in
           let stored = try await EngineTables.positions(of: self.tables.partitions, reader)
-          if storage.store.isShared && !stored.reaches(known) {
+          if storage.store.isPostgres && !stored.reaches(known) {
             throw EngineTables.lostCommits(of: self.projection.topic)
           }
           return try await body(reader, Snapshot(generation: storage.generation, positions: stored.tokens))
