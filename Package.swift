@@ -47,7 +47,8 @@ let testable: Set = [
   "Bangumi", "BangumiGateway", "BangumiWorkers", "CBOR", "Chunks", "ClusterCalls", "Commands", "Crypto",
   "Database",
   "DeclaredProjections", "FileService", "FilesHTTP", "FilesOnCluster", "GRPC", "HTTPClient", "Images", "JSON",
-  "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P", "Features", "EventLog", "log-crash-probe", "Membership",
+  "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P", "Features", "EventLog", "log-crash-probe",
+  "Membership",
   "Mount", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Operations", "Projections",
   "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "SyncOnCluster", "TLS", "Topology",
@@ -193,7 +194,8 @@ let platform: [Target] = [
 
 let log: [Target] = [
   library(
-    "Log/EventLog", .speed, on: "CLz4", "Crypto", "CSnappy", "CZlib", "CZstd", "Disk", "Observability", "Protobuf"),
+    "Log/EventLog", .speed, on: "CLz4", "Crypto", "CSnappy", "CZlib", "CZstd", "Disk", "Observability",
+    "Protobuf"),
   library("Log/LogReplication", .size, on: "LibP2P", "EventLog"),
   library("Log/KafkaClient", .size, on: "CRdkafka", "EventLog"),
   library("Log/KafkaLog", .size, on: "KafkaClient", "LogReplication"),
@@ -271,7 +273,8 @@ let gateways: [Target] = [
 
 let node: [Target] = [
   library(
-    "Program/Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "FilesClient", "FilesGateway", "FilesHTTP",
+    "Program/Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "FilesClient", "FilesGateway",
+    "FilesHTTP",
     "KafkaBridge", "KafkaOnCluster", "LogGateway", "Mount", "MySQLCapture", "RelayGateway", "SyncOnCluster",
     "TablesGateway", "Volumes")
 ]
@@ -412,7 +415,8 @@ let foundations = Dictionary(
 
 /// The names of some targets and of all that they are built on.
 @MainActor func withDependencies(_ names: [String]) -> Set<String> {
-  var (found, pending) = (Set<String>(), names)
+  var found = Set<String>()
+  var pending = names
   while let name = pending.popLast() {
     guard let below = foundations[name] else { fatalError("no target is named \(name)") }
     if found.insert(name).inserted { pending += below }

@@ -24,7 +24,8 @@ struct VolumeSpeed {
     let volume = try await fill(parts)
     let bytes = Double(volume.statistics.dataBytes)
     for counts in [ShardCounts.usual, ShardCounts(data: 4, parity: 2) ?? .usual] {
-      var (ours, peer): ([Double], [Double]) = ([], [])
+      var ours: [Double] = []
+      var peer: [Double] = []
       for _ in 0..<3 {
         peer.append(try await time { try copy() })
         ours.append(

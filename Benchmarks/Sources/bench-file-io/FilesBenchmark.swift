@@ -130,7 +130,8 @@ enum FilesBenchmark {
       return Double((wall ? wallNanoseconds() : threadCPUNanoseconds()) - before) / Double(operations)
     }
     _ = (time(ours), time(peer))
-    var (mine, theirs): ([Double], [Double]) = ([], [])
+    var mine: [Double] = []
+    var theirs: [Double] = []
     for _ in 0..<15 {
       mine.append(time(ours))
       theirs.append(time(peer))

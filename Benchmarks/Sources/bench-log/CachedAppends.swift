@@ -39,7 +39,9 @@ struct CachedAppends {
       .text(""), .number("varve"), .number("elapsed"), .number("C memcpy + pwrite of 64 KiB"),
       .number("beside it"))
     for item in cases {
-      var (ours, elapsed, raw): ([Double], [Double], [Double]) = ([], [], [])
+      var ours: [Double] = []
+      var elapsed: [Double] = []
+      var raw: [Double] = []
       for _ in 0..<options.runs {
         let run = try measureOurs(item)
         ours.append(Double(item.records) * 1e9 / Double(run.processorNanoseconds))

@@ -10,8 +10,10 @@ extension TestedLog {
   func appendDurably(
     producers: Int, recordBytes: Int, seconds: Double, disk: FilePath
   ) throws -> (run: AppendRun, batch: Double) {
-    let (partition, loop) = (partition, group.loops[0])
-    let (flushes, syncsBefore) = (FlushCount(disk.string), try syncs())
+    let partition = partition
+    let loop = group.loops[0]
+    let flushes = FlushCount(disk.string)
+    let syncsBefore = try syncs()
     let began = log_peer_now()
     let end = began + UInt64(seconds * 1e9)
     var latencies = try waiting(on: loop) {
@@ -47,9 +49,11 @@ extension TestedLog {
   func appendCached(
     records: Int, recordBytes: Int, batch: Int
   ) throws -> (processorNanoseconds: UInt64, elapsedNanoseconds: UInt64) {
-    let (partition, loop) = (partition, group.loops[0])
+    let partition = partition
+    let loop = group.loops[0]
     let record = Record.filled(recordBytes)
-    let (processor, elapsed) = (processCPUNanoseconds(), log_peer_now())
+    let processor = processCPUNanoseconds()
+    let elapsed = log_peer_now()
     try waiting(on: loop) {
       if batch == 1 {
         for _ in 0..<records { try await partition.append(record, .written) }
@@ -79,7 +83,8 @@ extension TestedLog {
   func wakeSubscriber(events: Int, recordBytes: Int, pause: Duration) throws -> Percentiles {
     let partition = partition
     let ready = ThreadSemaphore()
-    let (appender, reader) = (group.loops[0], group.loops[1])
+    let appender = group.loops[0]
+    let reader = group.loops[1]
     var latencies = try waiting(on: reader) {
       var subscription = try await partition.subscribe(from: .end)
       async let starts = appender.run {

@@ -30,7 +30,8 @@ struct OpenCost {
     let log = try TestedLog(at: path)
     try log.fill(bytes: options.openBytes)
     try log.close()
-    var (milliseconds, mebibytes): ([Double], [Double]) = ([], [])
+    var milliseconds: [Double] = []
+    var mebibytes: [Double] = []
     for _ in 0..<options.runs {
       let (nanoseconds, bytes) = try openElsewhere(path, files)
       milliseconds.append(nanoseconds / 1e6)

@@ -17,13 +17,15 @@ struct SequentialReads {
   }
 
   func run() throws {
-    let (files, path) = (LocalFileSystem(), directory / "sealed")
+    let files = LocalFileSystem()
+    let path = directory / "sealed"
     let filled = try TestedLog(at: path)
     try filled.fill(bytes: options.readBytes)
     try filled.close()
     let log = try TestedLog(at: path)
     let paths = try Self.segments(files, path)
-    var (ours, raw): ([Double], [Double]) = ([], [])
+    var ours: [Double] = []
+    var raw: [Double] = []
     // The first iteration fills the page cache.
     for turn in 0...options.runs {
       let mine = try timed { try log.read(blockBytes: Self.bufferBytes) }

@@ -32,7 +32,8 @@ struct SubscriberWakes {
     }
     let path = directory / "watched"
     let log = try TestedLog(at: path, loops: 2) { $0.preallocation = .segment }
-    var (ours, raw): ([Percentiles], [Percentiles]) = ([], [])
+    var ours: [Percentiles] = []
+    var raw: [Percentiles] = []
     for _ in 0..<options.runs {
       try ours.append(
         log.wakeSubscriber(

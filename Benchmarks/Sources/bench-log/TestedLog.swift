@@ -21,7 +21,8 @@ struct TestedLog {
     registry = MetricRegistry()
     var settings = TopicSettings()
     change(&settings)
-    let (pool, counts) = (group.pool, registry)
+    let pool = group.pool
+    let counts = registry
     (log, partition) = try waiting { [settings] in
       let log = try await EventLog.open(
         .init(path: path), files: LocalFileSystem(), pool: pool, registry: counts)
@@ -34,7 +35,8 @@ struct TestedLog {
 
   /// Closes the log and stops its threads.
   func close() throws {
-    let (log, group) = (log, group)
+    let log = log
+    let group = group
     try waiting {
       try await log.close()
       await group.shutdown()

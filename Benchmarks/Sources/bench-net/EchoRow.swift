@@ -56,7 +56,8 @@ struct EchoRow {
   func measure(_ ours: ServerProcess, seconds: Int) throws {
     let peer = try ServerProcess.python(peerScript, port: 18_088)
     defer { peer.stop() }
-    var (mine, theirs): ([Double], [Double]) = ([], [])
+    var mine: [Double] = []
+    var theirs: [Double] = []
     for _ in 0..<turns {
       mine.append(try cost(ours, seconds: seconds))
       theirs.append(try cost(peer, seconds: seconds))
@@ -70,9 +71,11 @@ struct EchoRow {
     defer { load.stop() }
     // Warm up every connection.
     while try load.echoed() < 5 * EchoLoad.connections { usleep(10_000) }
-    let (time, count) = (try server.cpuNanoseconds(), try load.echoed())
+    let time = try server.cpuNanoseconds()
+    let count = try load.echoed()
     sleep(UInt32(seconds))
-    let (spent, echoed) = (try server.cpuNanoseconds() - time, try load.echoed() - count)
+    let spent = try server.cpuNanoseconds() - time
+    let echoed = try load.echoed() - count
     guard echoed > 0 else { throw BenchmarkFailure("nothing was echoed") }
     return Double(spent) / Double(echoed)
   }

@@ -12,7 +12,8 @@ struct GRPCRow {
 
   private static let path = "/varve.testing.v1.Echo/Unary"
   private static let payloadBytes = 100
-  private static let (connections, streams) = (4, 25)
+  private static let connections = 4
+  private static let streams = 25
 
   static let all = [
     GRPCRow(
@@ -59,7 +60,8 @@ struct GRPCRow {
     let body = servers.folder.path + "/call"
     try Self.call.write(to: URL(fileURLWithPath: body))
     for server in [ours, peer] { try check(server, body) }
-    var (mine, theirs): ([Double], [Double]) = ([], [])
+    var mine: [Double] = []
+    var theirs: [Double] = []
     _ = try cost(ours, body, seconds: 1)
     _ = try cost(peer, body, seconds: 1)
     for _ in 0..<turns {

@@ -53,7 +53,8 @@ struct Row {
     // Warm up connections, caches and open files of both servers.
     _ = try cost(ours, ourPath, seconds: 1)
     _ = try cost(peer, peerPath, seconds: 1)
-    var (mine, theirs): ([Cost], [Cost]) = ([], [])
+    var mine: [Cost] = []
+    var theirs: [Cost] = []
     var allocations = 0
     for _ in 0..<turns {
       let before = try ours.allocations()
@@ -65,7 +66,8 @@ struct Row {
       .report(peerName: isBesideNghttpd ? "nghttpd" : "nginx")
     var line =
       "  \(mine.reduce(0) { $0 + $1.requests }) requests, \(allocations) allocations, connecting included"
-    let (our99, their99) = (mine.compactMap(\.p99), theirs.compactMap(\.p99))
+    let our99 = mine.compactMap(\.p99)
+    let their99 = theirs.compactMap(\.p99)
     if !our99.isEmpty, !their99.isEmpty {
       line += "; p99 \(median(our99)) µs vs \(median(their99)) µs"
     }
@@ -83,7 +85,8 @@ struct Row {
           "http://127.0.0.1:\(server.port)"
         }
       let load = try WrkLoad.run(url: url + path, connections: connections, seconds: seconds)
-      (requests, p99) = (load.requests, load.p99Microseconds)
+      requests = load.requests
+      p99 = load.p99Microseconds
     case .http2(let streams):
       requests = try H2Load.run(
         url: "http://127.0.0.1:\(server.http2Port)\(path)", connections: connections, streams: streams,

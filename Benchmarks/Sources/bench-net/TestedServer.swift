@@ -14,7 +14,9 @@ import WebSocket
 enum TestedServer {
   static let files = [("1k", 1 << 10), ("64k", 64 << 10), ("1m", 1 << 20)]
 
-  static let (port, tlsPort, grpcPort) = (18_081, 18_085, 18_086)
+  static let port = 18_081
+  static let tlsPort = 18_085
+  static let grpcPort = 18_086
 
   static func run(folder: String) throws {
     let group = try EventLoopGroup(.init(loops: 1))

@@ -36,7 +36,10 @@ struct Commands {
       pool: tested.group.pool)
     let service = try await engine.open(tested.ledger)
     let bare = try await LedgerLog(at: directory / "appends")
-    var (commands, many, appends, rows): ([Double], [Double], [Double], [Double]) = ([], [], [], [])
+    var commands: [Double] = []
+    var many: [Double] = []
+    var appends: [Double] = []
+    var rows: [Double] = []
     for run in 0..<options.runs {
       commands.append(
         try await Self.rate(on: tested.group.loops[0], options.seconds) { number in
@@ -71,7 +74,8 @@ struct Commands {
     on loop: EventLoop, _ seconds: Double, callers: Int = callers, pause: Duration? = nil,
     _ call: @escaping @Sendable (Int64) async throws -> Void
   ) async throws -> Double {
-    let (began, end) = (ContinuousClock.now, ContinuousClock.now + .seconds(seconds))
+    let began = ContinuousClock.now
+    let end = ContinuousClock.now + .seconds(seconds)
     let count = try await loop.run {
       try await withThrowingTaskGroup(of: Int64.self) { tasks in
         for caller in 0..<callers {

@@ -32,7 +32,9 @@ struct PointReads {
       pool: tested.group.pool)
     let service = try await engine.open(tested.ledger)
     let reader = try EventLoop.start(name: "reader", pool: tested.group.pool)
-    var (idle, paced, full): ([Tail], [Tail], [Tail]) = ([], [], [])
+    var idle: [Tail] = []
+    var paced: [Tail] = []
+    var full: [Tail] = []
     for _ in 0..<options.runs {
       idle.append(try await read(service, on: reader))
       paced.append(try await read(service, on: reader, besideCallersOf: tested, pause: Self.pause))
@@ -78,7 +80,8 @@ struct PointReads {
       var number = 0
       while ContinuousClock.now < end {
         number = (number &* 1_103_515_245 &+ 12345) & 0xffff
-        let (before, offset) = (ContinuousClock.now, number)
+        let before = ContinuousClock.now
+        let offset = number
         let found = try await service.read { tables throws(DatabaseError) in
           try await tables.hasRow("SELECT 1 FROM entries WHERE partition = 0 AND at_offset = ?1", offset)
         }

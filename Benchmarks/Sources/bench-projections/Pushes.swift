@@ -43,7 +43,10 @@ struct Pushes {
       try await sync.submit(.openPersonalSpace(Self.space(space), client: "bench"))
     }
     let server = try PostgresServer()
-    var (few, many, alone, together): ([Double], [Double], [Double], [Double]) = ([], [], [], [])
+    var few: [Double] = []
+    var many: [Double] = []
+    var alone: [Double] = []
+    var together: [Double] = []
     for run in 0..<options.runs {
       few.append(try await rate(of: sync, on: group.loops[0], callers: 64, run: run * 2))
       many.append(try await rate(of: sync, on: group.loops[0], callers: 1024, run: run * 2 + 1))

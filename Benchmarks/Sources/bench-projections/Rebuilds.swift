@@ -20,7 +20,8 @@ struct RowLoad {
   }
 
   init(_ body: () async throws -> Void) async throws {
-    let (wall, processor) = (ContinuousClock.now, processCPUNanoseconds())
+    let wall = ContinuousClock.now
+    let processor = processCPUNanoseconds()
     try await body()
     let took = (ContinuousClock.now - wall).components
     seconds = Double(took.seconds) + Double(took.attoseconds) / 1e18
@@ -192,7 +193,8 @@ struct RebuildMemory {
     func resident(after share: Double) -> Int {
       seen.first { Double($0.done) >= share * Double(options.eventsForMemory) }?.bytes ?? 0
     }
-    let (early, late) = (resident(after: 0.1), seen.last?.bytes ?? 0)
+    let early = resident(after: 0.1)
+    let late = seen.last?.bytes ?? 0
     for share in [0.1, 0.25, 0.5, 0.75, 1.0] {
       print("  at \(Int(share * 100)) %: \(grouped(Double(resident(after: share) >> 10))) KiB")
     }
@@ -205,7 +207,8 @@ struct RebuildMemory {
   private static func residentBytes() -> Int {
     guard let file = fopen("/proc/self/statm", "r") else { return 0 }
     defer { fclose(file) }
-    var (total, resident) = (0, 0)
+    var total = 0
+    var resident = 0
     guard
       withVaList(
         [withUnsafeMutablePointer(to: &total) { $0 }, withUnsafeMutablePointer(to: &resident) { $0 }],

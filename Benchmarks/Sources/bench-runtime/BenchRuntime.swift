@@ -26,7 +26,9 @@ struct BenchRuntime {
   // MARK: Echo
 
   static func echoing(_ group: EventLoopGroup, _ loop: EventLoop) throws {
-    let (requests, connections, runs) = (50_000, Int32(64), 7)
+    let requests = 50_000
+    let connections = Int32(64)
+    let runs = 7
     let clock = onLoop(loop) { _ in
       echo_bind_to(serverCore)
       return echo_thread_clock()
@@ -53,7 +55,8 @@ struct BenchRuntime {
     }
     _ = measure(port, clock)
     _ = measure(echo_peer_port(peer), echo_peer_clock(peer))
-    var (ours, theirs): ([Double], [Double]) = ([], [])
+    var ours: [Double] = []
+    var theirs: [Double] = []
     let allocationsBefore = echo_allocations()
     for _ in 0..<runs {
       ours.append(measure(port, clock))
@@ -70,7 +73,8 @@ struct BenchRuntime {
   // MARK: Suspension
 
   static func suspending(_ loop: EventLoop) {
-    let (tasks, rounds) = (200, 5_000)
+    let tasks = 200
+    let rounds = 5_000
     for (name, hasDeadline) in [("wait and resume", false), ("the same with a deadline", true)] {
       var figures: [Double] = []
       var allocations: UInt64 = 0

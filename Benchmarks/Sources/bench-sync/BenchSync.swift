@@ -49,7 +49,8 @@ struct BenchSync {
       print("a \(name) at rest: \(grouped(Double(each))) bytes")
     }
     for bytes in [100, 10_000] {
-      var (ours, theirs): ([Double], [Double]) = ([], [])
+      var ours: [Double] = []
+      var theirs: [Double] = []
       for _ in 0..<10 {
         ours.append(await cost(clock, server) { server.broadcast(bytes) })
         theirs.append(await cost(clock, server) { server.offer(bytes) })

@@ -33,7 +33,8 @@ struct ServedPushes {
     )
     let server = try PostgresServer()
     for batch in [1, 10, 100] {
-      var (ours, theirs): ([Double], [Double]) = ([], [])
+      var ours: [Double] = []
+      var theirs: [Double] = []
       for run in 0..<runs {
         ours.append(try await 1e9 / rate(batch: batch, run))
         var load = projection_load()
@@ -51,15 +52,18 @@ struct ServedPushes {
 
   /// Records per second.
   private func rate(batch: Int, _ run: Int) async throws -> Double {
-    let (began, end) = (ContinuousClock.now, ContinuousClock.now + .seconds(seconds))
+    let began = ContinuousClock.now
+    let end = ContinuousClock.now + .seconds(seconds)
     let pushed = try await withThrowingTaskGroup(of: Int.self) { [endpoint = node.endpoint] tasks in
       for caller in 0..<Self.callers {
         tasks.addTask {
-          let (count, space) = (LockedValue(0), endpoint.space(of: "pusher \(caller)").description)
+          let count = LockedValue(0)
+          let space = endpoint.space(of: "pusher \(caller)").description
           try await endpoint.connect(as: "pusher \(caller)") { connection throws(WebSocketError) in
             while ContinuousClock.now < end {
               let call = PushCall {
-                ($0.space, $0.changes) = (space, (0..<batch).map { _ in Self.change() })
+                $0.space = space
+                $0.changes = (0..<batch).map { _ in Self.change() }
               }
               _ = try await connection.call(call)
               count.withLock { $0 += batch }
@@ -100,7 +104,8 @@ struct ServedPushes {
       milliseconds.append(Double((ready.withLock { $0 } - began).components.attoseconds) / 1e15)
     }
     milliseconds.sort()
-    let (middle, late) = (milliseconds[500], milliseconds[990])
+    let middle = milliseconds[500]
+    let late = milliseconds[990]
     print("from connecting to the first answer: p50 \(rounded(middle)) ms, p99 \(rounded(late)) ms")
   }
 
@@ -113,14 +118,17 @@ struct ServedPushes {
     try await node.endpoint.connect(as: "puller") { connection throws(WebSocketError) in
       for _ in 0..<(Self.pulledRecords / 1000) {
         let call = PushCall {
-          ($0.space, $0.changes) = (space.description, (0..<1000).map { _ in Self.change() })
+          $0.space = space.description
+          $0.changes = (0..<1000).map { _ in Self.change() }
         }
         _ = try await connection.call(call)
       }
     }
     print("\nOne connection pulls \(Self.pulledRecords) records of \(Self.contentBytes) bytes.")
     let before = try IdleClientsProcess.residentBytes(of: node.pid)
-    var (ours, theirs, most): ([Double], [Double], Int) = ([], [], before)
+    var ours: [Double] = []
+    var theirs: [Double] = []
+    var most: Int = before
     for _ in 0..<max(3, runs) {
       let took = LockedValue(Duration.zero)
       try await node.endpoint.connect(as: "puller") { connection throws(WebSocketError) in
@@ -134,7 +142,8 @@ struct ServedPushes {
       ours.append(
         (Double(parts.seconds) * 1e9 + Double(parts.attoseconds) / 1e9) / Double(Self.pulledRecords))
       var load = projection_load()
-      var (id, rows) = (ByteBuffer(), Int64(0))
+      var id = ByteBuffer()
+      var rows = Int64(0)
       space.uuid.append(to: &id)
       let outcome = try id.withReadableBytes { bytes in
         projection_peer_read(try node.tables, bytes.baseAddress, Int32(bytes.count), &rows, &load)

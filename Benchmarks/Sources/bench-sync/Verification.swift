@@ -16,7 +16,8 @@ enum Verification {
     print("\nTokens checked, each for the first time.")
     let issuer = try Issuer()
     let policy = AccessPolicy(issuers: [TrustedIssuer(url: issuer.url)], personalSpaces: .claim)
-    let (token, key) = (try issuer.token(), issuer.key.publicKey)
+    let token = try issuer.token()
+    let key = issuer.key.publicKey
     Comparison("an access token", operations: rounds) {
       for _ in 0..<rounds {
         do {

@@ -71,7 +71,8 @@ struct BenchTLS {
     }
     _ = measure(port, clock)
     _ = measure(tls_peer_port(peer), tls_peer_clock(peer))
-    var (ours, theirs): ([Double], [Double]) = ([], [])
+    var ours: [Double] = []
+    var theirs: [Double] = []
     let allocationsBefore = echo_allocations()
     for _ in 0..<runs { ours.append(measure(port, clock)) }
     let allocations = Double(echo_allocations() - allocationsBefore) / Double(requests * runs)

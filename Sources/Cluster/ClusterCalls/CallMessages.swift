@@ -19,7 +19,10 @@ public struct CallError: Error, Equatable, CustomStringConvertible {
   public let kind: Kind
   public let reason: String
 
-  init(_ kind: Kind, _ reason: String) { (self.kind, self.reason) = (kind, reason) }
+  init(_ kind: Kind, _ reason: String) {
+    self.kind = kind
+    self.reason = reason
+  }
 
   /// False if the call may have been executed.
   public var isCertain: Bool { kind != .unknown }
@@ -59,7 +62,8 @@ enum CallLimits {
   /// The maximum number of calls from one node to another that wait for their replies.
   static let openCalls = 16_384
   /// The number of calls or replies, and the size of their bodies, at which a message is full.
-  static let (batchCount, batchBytes) = (512, 1 << 20)
+  static let batchCount = 512
+  static let batchBytes = 1 << 20
   static let reasonBytes = 1000
   /// The maximum size of a message: a message that was almost full, plus the largest body and the envelopes.
   static let messageBytes = CallBody.bytesMaximum + 2 * batchBytes

@@ -35,7 +35,9 @@ public final class CallRouter: Sendable {
 
   /// - Parameter patience: the time for which a call waits for a leader.
   public init(on loops: EventLoopGroup, metrics: MetricRegistry, patience: Duration) {
-    (self.loops, self.metrics, self.patience) = (loops, metrics, patience)
+    self.loops = loops
+    self.metrics = metrics
+    self.patience = patience
   }
 
   var time: any TimeSource { loops.loops[0].time }
@@ -50,7 +52,12 @@ public final class CallRouter: Sendable {
   // MARK: Life cycle
 
   /// - Parameter host: the host that passes the streams of `protocolName` to `accept`.
-  public func start(with host: PeerHost) { state.withLock { ($0.host, $0.isStopping) = (host, false) } }
+  public func start(with host: PeerHost) {
+    state.withLock {
+      $0.host = host
+      $0.isStopping = false
+    }
+  }
 
   /// Tracks the leader, and abandons calls to a deposed leader. Call it with each new status of the
   /// replicator.
@@ -87,7 +94,8 @@ public final class CallRouter: Sendable {
   func offer(_ name: String, _ method: @escaping Method) { state.withLock { $0.methods[name] = method } }
 
   public func accept(_ stream: PeerStream) async throws {
-    let (calls, source) = (IncomingCalls(), CallSource(peer: stream.peer, loop: stream.loop))
+    let calls = IncomingCalls()
+    let source = CallSource(peer: stream.peer, loop: stream.loop)
     let isStopping = state.withLock { state in
       state.incoming.append(calls)
       return state.isStopping

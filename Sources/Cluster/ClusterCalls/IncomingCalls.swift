@@ -56,7 +56,8 @@ final class IncomingCalls: Sendable {
 
   private func nextMessage() -> Replies? {
     state.withLock { state in
-      var (message, bytes) = (Replies(), 0)
+      var message = Replies()
+      var bytes = 0
       for reply in state.ready.prefix(CallLimits.batchCount) where bytes < CallLimits.batchBytes {
         message.replies.append(reply)
         bytes += reply.response.count

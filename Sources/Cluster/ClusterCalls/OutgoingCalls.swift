@@ -37,7 +37,9 @@ final class OutgoingCalls: Sendable {
         throw CallError(.declined, "\(state.open.count) calls are waiting for that node")
       }
       var call = Calls.Call()
-      (call.id, call.method, call.request) = (state.unsent.upperBound, method, request)
+      call.id = state.unsent.upperBound
+      call.method = method
+      call.request = request
       state.open[call.id] = Open(call: call, isForLeader: isForLeader, waiter: waiter)
       state.unsent = state.unsent.lowerBound..<call.id + 1
       return call.id
@@ -96,7 +98,8 @@ final class OutgoingCalls: Sendable {
 
   private func nextMessage() -> Calls? {
     state.withLock { state in
-      var (message, bytes) = (Calls(), 0)
+      var message = Calls()
+      var bytes = 0
       while state.end == nil, message.calls.count < CallLimits.batchCount, bytes < CallLimits.batchBytes,
         let id = state.unsent.popFirst()
       {

@@ -45,7 +45,8 @@ public final class PeerMethod<Request: Codable & Sendable, Response: Codable & S
   /// Registers the method, which must happen before the router starts. The method declines all calls until
   /// `serve`.
   public init(_ name: String, _ router: CallRouter) {
-    (self.name, self.router) = (name, router)
+    self.name = name
+    self.router = router
     sent = router.metrics.counter(
       "varve_peer_calls_total", help: "Calls that the node has made to other nodes.", labels: ["method"]
     ).with([name])
@@ -58,7 +59,11 @@ public final class PeerMethod<Request: Codable & Sendable, Response: Codable & S
   public var isLeading: Bool { state.withLock { $0.isLeading } }
 
   public func serve(asLeader: Bool = false, _ handler: @escaping Handler) {
-    state.withLock { ($0.handler, $0.isClosed, $0.isLeading) = (handler, false, asLeader) }
+    state.withLock {
+      $0.handler = handler
+      $0.isClosed = false
+      $0.isLeading = asLeader
+    }
   }
 
   /// Declines further calls of other nodes, and waits a moment for calls that have begun.
@@ -115,16 +120,16 @@ public final class PeerMethod<Request: Codable & Sendable, Response: Codable & S
   )
     async throws(CallError) -> Outcome
   {
-    var (reason, isRepetition) = ("this node cannot reach a leader of its cluster", false)
+    var reason = "this node cannot reach a leader of its cluster"
+    var isRepetition = false
     if let follower {
       do throws(CallError) {
         let response = try await call(request, on: follower) { try await self.waitUntilHanging(follower) }
         return Outcome(
           response: response, node: follower == router.ownID ? nil : follower, isRepetition: false)
       } catch {
-        (reason, isRepetition) = (
-          "the request to the leader of a partition failed: \(error)", !error.isCertain
-        )
+        reason = "the request to the leader of a partition failed: \(error)"
+        isRepetition = !error.isCertain
       }
     }
     let deadline = now.advanced(by: waits ? router.patience : .zero)

@@ -31,7 +31,10 @@ package struct ClusterTime: Sendable {
   package private(set) var isConfirmed = false
 
   /// - Parameter stored: `earliest` of the node's last run.
-  package init(own: Int64, stored: Int64?) { (wall, earliest) = (max(own, stored ?? own), stored) }
+  package init(own: Int64, stored: Int64?) {
+    wall = max(own, stored ?? own)
+    earliest = stored
+  }
 
   /// - Parameter nodes: the size of the cluster, including the nodes that have not responded.
   package mutating func compare(own: Int64, with others: [Reading], nodes: Int) {
@@ -44,7 +47,8 @@ package struct ClusterTime: Sendable {
       } else if abs(wall - median) > Self.tolerance {
         wall = median
       }
-      (earliest, isConfirmed) = (wall, true)
+      earliest = wall
+      isConfirmed = true
     } else if !isConfirmed {
       // A clock that is earlier than a time known to have passed is wrong. The earliest of the remaining
       // clocks errs at most by the nodes' downtime.

@@ -34,6 +34,8 @@ package struct Postponement: Error {
   let isPermanent: Bool
 
   package init(reason: String, cause: any Error, isPermanent: Bool = false) {
-    (self.reason, self.cause, self.isPermanent) = (reason, cause, isPermanent)
+    self.reason = reason
+    self.cause = cause
+    self.isPermanent = isPermanent
   }
 }

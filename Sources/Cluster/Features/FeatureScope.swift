@@ -192,7 +192,8 @@ package final class FeatureScope: Sendable {
 
   func stop(deadline: MonotonicInstant) async {
     let cleanups = state.withLock { state in
-      (state.isStopping, state.jobs) = (true, [])
+      state.isStopping = true
+      state.jobs = []
       return exchange(&state.cleanups, with: [])
     }
     for cleanup in cleanups.reversed() { await cleanup(deadline) }

@@ -160,7 +160,8 @@ final class FeatureService<Started: Feature>: FeatureEntry {
 
   private func postpone(_ reason: String) async throws {
     try Task.checkCancellation()
-    let (wasOnStandby, isNew) = (isOnStandby, reason != lastReason)
+    let wasOnStandby = isOnStandby
+    let isNew = reason != lastReason
     phase.withLock { $0 = .waiting(reason: reason) }
     context.health.component(name).state = .notReady(reason: reason)
     if isNew {

@@ -29,7 +29,10 @@ package final class Features: Sendable {
     _ features: [any Feature], in context: NodeContext, source: (any FeatureSource)? = nil,
     unlock: (@Sendable () throws -> Void)? = nil
   ) throws {
-    (self.context, self.source, self.unlock, isServing) = (context, source, unlock, unlock == nil)
+    self.context = context
+    self.source = source
+    self.unlock = unlock
+    isServing = unlock == nil
     replicator = LockedValue(
       context.isInCluster ? nil : try SoloReplicator(name: LockHolder.current(time: context.time).host))
     let services = features.map { $0.service(in: self) }

@@ -35,7 +35,8 @@ package struct NodeContext: Sendable {
   )
     throws
   {
-    (self.logs, self.isInCluster) = (logs, isInCluster)
+    self.logs = logs
+    self.isInCluster = isInCluster
     clock = NodeClock(isInCluster: isInCluster)
     var loops = loops
     loops.time = clock

@@ -28,7 +28,8 @@ package final class PeerNetwork: Sendable {
   private let host = LockedValue<PeerHost?>(nil)
 
   package init(_ replicator: any ClusterReplicator, calls: CallRouter) {
-    (self.replicator, self.calls) = (replicator, calls)
+    self.replicator = replicator
+    self.calls = calls
   }
 
   /// Keeps connections to the nodes of the roster until the feature stops.

@@ -106,7 +106,8 @@ package struct BootstrapPort: Sendable {
   }
 
   private func read(from node: Roster.Node, on loop: EventLoop) async throws -> String {
-    let (host, deadline) = (node.address.host, loop.deadline(in: Self.timeout))
+    let host = node.address.host
+    let deadline = loop.deadline(in: Self.timeout)
     var transport = try await Transport.connect(
       loop.connect(toHost: host, port: Self.number(of: node), until: deadline), client, host: host,
       until: deadline)

@@ -22,7 +22,10 @@ package final class ClockComparison: Sendable {
   private let state: LockedValue<(time: ClusterTime, offsets: [String: Int64])>
 
   package init(_ replicator: any ClusterReplicator, stored: Int64?, _ scope: FeatureScope) {
-    (self.replicator, clock, health, logger) = (replicator, scope.context.clock, scope.health, scope.logger)
+    self.replicator = replicator
+    clock = scope.context.clock
+    health = scope.health
+    logger = scope.logger
     let uptime = Int64(scope.time.monotonic.nanoseconds)
     let time = ClusterTime(own: NodeClock.offsetOfMachine, stored: stored.map { $0 - uptime })
     state = LockedValue((time, [:]))
@@ -58,7 +61,8 @@ package final class ClockComparison: Sendable {
       return readings
     }
     if Task.isCancelled { return }
-    let (own, before) = (NodeClock.offsetOfMachine, wrongOffsets)
+    let own = NodeClock.offsetOfMachine
+    let before = wrongOffsets
     state.withLock { state in
       state.time.compare(own: own, with: Array(readings.values), nodes: roster.nodes.count)
       let wall = state.time.wall
@@ -91,9 +95,8 @@ package final class ClockComparison: Sendable {
 
   package static func respond(on stream: PeerStream) async throws {
     var response = ClockResponse()
-    (response.clock, response.earliest) = (
-      SystemTime().wall.nanoseconds, stream.loop.time.earliest.nanoseconds
-    )
+    response.clock = SystemTime().wall.nanoseconds
+    response.earliest = stream.loop.time.earliest.nanoseconds
     try await stream.send(response, until: stream.loop.deadline(in: roundTripMaximum))
   }
 }

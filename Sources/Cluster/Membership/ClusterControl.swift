@@ -64,7 +64,10 @@ package final class ClusterControl: Sendable {
     self.cluster = cluster
     self.own = own
     self.membership = membership
-    (self.fitness, self.restart, self.log, self.services) = (fitness, restart, log, services)
+    self.fitness = fitness
+    self.restart = restart
+    self.log = log
+    self.services = services
     self.keys = keys
     logger = scope.logger
     time = scope.time
@@ -108,7 +111,8 @@ package final class ClusterControl: Sendable {
     let key = try Ed25519.PrivateKey()
     let response = try await askLeader(.invite(PeerID(key.publicKey).description))
     let leadership = try replicator.status.leadership
-    let (leader, nodes) = (leadership.leader.node, leadership.roster.dataNodes)
+    let leader = leadership.leader.node
+    let nodes = leadership.roster.dataNodes
     return JoinToken(
       cluster: cluster, key: key, expires: Timestamp(seconds: response.expires, nanoseconds: 0) ?? time.wall,
       nodes: Array(
@@ -123,7 +127,8 @@ package final class ClusterControl: Sendable {
     let status = try replicator.status
     let leader = status.leadership.leader.node
     var request = ControlRequest()
-    (request.change, request.reason) = (change, reason)
+    request.change = change
+    request.reason = reason
     let response: ControlResponse
     do throws(CallError) { response = try await method.call(request, on: leader, within: timeout) } catch {
       throw CommandFailure(
@@ -162,7 +167,8 @@ package final class ClusterControl: Sendable {
     let deadline = time.monotonic.advanced(by: Self.confirmationTimeout)
     var pending = nodes
     while true {
-      let (reports, connected) = (await reports(), try replicator.status.connected)
+      let reports = await reports()
+      let connected = try replicator.status.connected
       pending.removeAll { reports[$0.name].map(isDone) == true }
       guard time.monotonic < deadline,
         pending.contains(where: { $0.id == own.id || connected.contains($0.id) })
@@ -209,10 +215,12 @@ package final class ClusterControl: Sendable {
       return response
     }
     let status = try replicator.status
-    (response.leads, response.version) = (status.role == .leader, status.leadership.version)
+    response.leads = status.role == .leader
+    response.version = status.leadership.version
     response.lags = status.followers.map { follower in
       var lag = ControlResponse.Lag()
-      (lag.node, lag.records) = (follower.node.description, follower.lag)
+      lag.node = follower.node.description
+      lag.records = follower.lag
       return lag
     }
     guard let change = request.change else {
@@ -329,7 +337,8 @@ package final class ClusterControl: Sendable {
   }
 
   private func admit(_ request: JoinRequest, from peer: PeerID) async throws -> JoinResponse {
-    let (replicator, now) = (try replicator, time.wall)
+    let replicator = try replicator
+    let now = time.wall
     try requireLeadership(replicator.status)
     let node = try Roster.Node(request.node)
     try membership.requireAdmissible(node)

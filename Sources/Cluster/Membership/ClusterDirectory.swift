@@ -40,10 +40,16 @@ package struct ClusterDirectory: Sendable {
   package let path: FilePath
   private let files = LocalFileSystem()
 
-  package init(in data: FilePath) { (self.data, path) = (data, data / Self.name) }
+  package init(in data: FilePath) {
+    self.data = data
+    path = data / Self.name
+  }
 
   /// The directory that `init` and `join` fill, and rename as their last step.
-  package init(unfinishedIn data: FilePath) { (self.data, path) = (data, data / "\(Self.name).new") }
+  package init(unfinishedIn data: FilePath) {
+    self.data = data
+    path = data / "\(Self.name).new"
+  }
 
   package var exists: Bool { get throws { try files.exists(path) } }
   package var etcd: FilePath { data / "etcd" }
@@ -113,7 +119,8 @@ package struct ClusterDirectory: Sendable {
 
   private func changeEntries(_ change: (inout [String: ByteBuffer]) throws -> Void) throws {
     try identityFile.update { bytes in
-      var (entries, stored) = (try Self.entries(in: bytes), Varve_Membership_V1_StoredIdentity())
+      var entries = try Self.entries(in: bytes)
+      var stored = Varve_Membership_V1_StoredIdentity()
       try change(&entries)
       stored.entries = entries.sorted { $0.key < $1.key }.map { JoinResponse.File($0.key, $0.value) }
       return try stored.serializedBytes()
@@ -272,7 +279,8 @@ package struct ClusterDirectory: Sendable {
       logger.warning("rewriting damaged file", ["path": .string((log / ReplicaRecord.fileName).string)])
     }
     if try hasPartitions() {
-      let (known, own) = (try leadership(), try node().id)
+      let known = try leadership()
+      let own = try node().id
       return try ReplicaRecord.replaceLost(
         in: log, cluster: clusterID(), generation: known.generation,
         replica: known.inSync.last { $0.node == own }?.replica ?? UUID.random(),

@@ -79,18 +79,26 @@ struct EtcdLogMark: Equatable, Sendable {
     guard words.count == 4, let member = EtcdMember.ID(words[0]), let bytes = Int(words[2]),
       let checksum = UInt32(words[3])
     else { return nil }
-    (self.member, file, self.bytes) = (member, String(words[1]), bytes)
+    self.member = member
+    file = String(words[1])
+    self.bytes = bytes
     self.checksum.value = checksum
   }
 
   /// Moves the mark to the end of the newest file, before its preallocated zeros.
   mutating func advance(in directory: FilePath, upTo limit: Int = .max) throws {
-    let (files, folder) = (LocalFileSystem(), directory / "member" / "wal")
+    let files = LocalFileSystem()
+    let folder = directory / "member" / "wal"
     guard let newest = try files.list(folder).map(\.name).filter({ $0.hasSuffix(".wal") }).max() else {
       return
     }
-    if newest > file { (file, bytes, checksum) = (newest, 0, CRC32C()) }
-    let (opened, before) = (try files.open(folder / file, .read), bytes)
+    if newest > file {
+      file = newest
+      bytes = 0
+      checksum = CRC32C()
+    }
+    let opened = try files.open(folder / file, .read)
+    let before = bytes
     while bytes < limit {
       var block = ByteBuffer()
       try opened.read(into: &block, count: min(Self.blockBytes, limit - bytes), at: bytes)
@@ -162,7 +170,8 @@ extension EtcdLeadershipStore {
   private func collectViews(timeout: Duration) async throws -> EtcdView? {
     try await withThrowingTaskGroup(of: EtcdView.self) { group in
       defer { group.cancelAll() }
-      var (asked, views) = (Set(client.endpoints), [EtcdView]())
+      var asked = Set(client.endpoints)
+      var views = [EtcdView]()
       var failure: (any Error)?
       for endpoint in asked { group.addTask { try await view(of: endpoint, timeout: timeout) } }
       while let result = await group.nextResult() {

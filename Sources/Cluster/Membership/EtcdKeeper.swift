@@ -16,7 +16,8 @@ package final class EtcdKeeper: Sendable {
   /// The time limit for removing a member. It leaves time for the response within
   /// `MembershipProtocol.timeout`.
   private static let dismissalTimeout = Duration.seconds(15)
-  private static let (looksAfterChange, looksSkipped) = (20, 2)
+  private static let looksAfterChange = 20
+  private static let looksSkipped = 2
 
   private let settings: EtcdServerSettings
   private let store: EtcdLeadershipStore
@@ -48,7 +49,10 @@ package final class EtcdKeeper: Sendable {
     _ settings: EtcdServerSettings, store: EtcdLeadershipStore, markDirectories: [FilePath] = [],
     on loop: EventLoop, logger: Logger
   ) {
-    (self.settings, self.store, self.loop, self.logger) = (settings, store, loop, logger)
+    self.settings = settings
+    self.store = store
+    self.loop = loop
+    self.logger = logger
     markFiles = markDirectories.map { MirroredFile($0 / "etcd-mark") }
   }
 
@@ -231,7 +235,8 @@ package final class EtcdKeeper: Sendable {
     // Without a quorum nothing can be concluded, and the replicator reports that.
     guard let agreed = try? await store.agreedView(timeout: Self.timeout), server.withLock({ $0 === running })
     else { return }
-    let (status, wasDamaged) = (running.status, isDamaged)
+    let status = running.status
+    let wasDamaged = isDamaged
     checked.withLock { checked in
       let hasEnded =
         exchange(&checked.failures, with: status.failures) < status.failures || status.processID == nil
@@ -367,6 +372,8 @@ extension EtcdServerSettings {
       name: node.name, directory: directory.etcd, advertisedHost: node.address.host,
       listenAddress: listenAddress,
       identity: directory.identity, authorityFile: directory[.anchors].string)
-    (program, clientPort, peerPort) = (configuration.program, node.etcdEndpoint.port, node.etcdPeerPort)
+    program = configuration.program
+    clientPort = node.etcdEndpoint.port
+    peerPort = node.etcdPeerPort
   }
 }

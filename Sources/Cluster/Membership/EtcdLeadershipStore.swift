@@ -44,7 +44,8 @@ package struct EtcdLeadershipStore: LeadershipStore {
       tls: context, on: loop, logger: logger)
     key = "/varve/\(cluster)/leadership"
     isSupervised = configuration.isSupervised
-    (self.directory, self.tls) = (directory, tls)
+    self.directory = directory
+    self.tls = tls
   }
 
   /// Makes the client, and each later start of the member, accept the nodes of a roster and no other nodes.
@@ -60,7 +61,8 @@ package struct EtcdLeadershipStore: LeadershipStore {
   }
 
   package func swap(_ swap: LeadershipSwap, timeout: Duration) async throws -> Leadership? {
-    let (old, new) = (Array(try swap.old.encoded()), Array(try swap.new.encoded()))
+    let old = Array(try swap.old.encoded())
+    let new = Array(try swap.new.encoded())
     let result = try await client.swap(key, from: old, to: new, timeout: timeout)
     let claimed: [UInt8]? = if case .differs(let current) = result { current } else { new }
     // Forget the cached view, because confirming a swap needs fresh responses.
@@ -74,7 +76,8 @@ package struct EtcdLeadershipStore: LeadershipStore {
   /// Stores the first value of a generation, whatever value the key has. It waits for an etcd that has only
   /// just started.
   package func overwrite(with value: Leadership, within patience: Duration) async throws {
-    let (time, new) = (SystemTime(), Array(try value.encoded()))
+    let time = SystemTime()
+    let new = Array(try value.encoded())
     let deadline = time.monotonic.advanced(by: patience)
     var old: [UInt8]?
     while old != new {

@@ -40,9 +40,14 @@ package final class FitnessMonitor: Sendable {
     sharesTables: Bool,
     electionTimeout: Duration, restart: ProcessRestart, context: NodeContext
   ) {
-    (self.log, self.essential, self.space) = (log, essential, space)
-    (self.tablesName, self.sharesTables) = (tablesName, sharesTables)
-    (self.electionTimeout, self.restart, self.context) = (electionTimeout, restart, context)
+    self.log = log
+    self.essential = essential
+    self.space = space
+    self.tablesName = tablesName
+    self.sharesTables = sharesTables
+    self.electionTimeout = electionTimeout
+    self.restart = restart
+    self.context = context
     state = LockedValue(
       State(succession: Succession(patience: electionTimeout * 2.5, remembered: restart.formerHandicap)))
   }
@@ -96,7 +101,8 @@ package final class FitnessMonitor: Sendable {
   /// Returns this node's handicap. A follower is held to a higher standard, so that it does not have to step
   /// down soon after it has taken over.
   private func handicap(_ status: ReplicationStatus) -> UInt32 {
-    let (leads, known) = (status.role == .leader, state.withLock { $0 })
+    let leads = status.role == .leader
+    let known = state.withLock { $0 }
     // A failure of shared tables affects all nodes alike, so another leader would not help.
     let hasStorage =
       leads
@@ -111,7 +117,8 @@ package final class FitnessMonitor: Sendable {
   }
 
   func describe(in report: inout ControlResponse, _ status: ReplicationStatus) {
-    (report.handicap, report.isDiskFull) = (handicap(status), isFull)
+    report.handicap = handicap(status)
+    report.isDiskFull = isFull
     report.slow = status.slow.map(\.description)
     report.tablesFailure = String(tablesFailure?.prefix(1000) ?? "")
     // Only a lasting outage is reported, because tables are not ready for a moment after every start and
@@ -125,7 +132,9 @@ package final class FitnessMonitor: Sendable {
   // MARK: Acting
 
   private func compare(_ control: ClusterControl, _ logger: Logger) async throws {
-    let (before, cause, began) = (try control.replicator.status, outage, context.time.monotonic)
+    let before = try control.replicator.status
+    let cause = outage
+    let began = context.time.monotonic
     state.withLock { $0.outageSince = cause == nil ? nil : $0.outageSince ?? began }
     guard before.role == .leader else { return await observe(before.activeLeader, control) }
     let reports = await control.reports().filter { $0.key != control.own.name }
@@ -136,7 +145,8 @@ package final class FitnessMonitor: Sendable {
       guard let report = reports[name], report.obstacle.isEmpty, !report.hasLostLog else { continue }
       candidates[name] = report.handicap | (status.slow.contains(member.node) ? Handicap.slow : 0)
     }
-    let (own, now) = (handicap(status), context.time.monotonic)
+    let own = handicap(status)
+    let now = context.time.monotonic
     let successor = state.withLock { state in
       state.fullNodes = Set(reports.filter(\.value.isDiskFull).keys)
       return state.succession.lead(with: own, candidates: candidates, now: now)
@@ -153,7 +163,9 @@ package final class FitnessMonitor: Sendable {
     guard sharesTables || state.withLock({ $0.succession.remembered > 0 }) else { return }
     var report: ControlResponse?
     if let leader { report = await control.report(of: leader) }
-    let (handicap, failure, now) = (report?.handicap, report?.tablesFailure, context.time.monotonic)
+    let handicap = report?.handicap
+    let failure = report?.tablesFailure
+    let now = context.time.monotonic
     state.withLock { state in
       state.succession.follow(leaderWith: handicap, now: now)
       if sharesTables, let failure { state.leaderTablesFailure = failure.isEmpty ? nil : failure }

@@ -43,7 +43,8 @@ package struct JoinToken: Sendable {
 
   package func text() throws -> String {
     var message = Varve_Membership_V1_Token()
-    (message.cluster, message.expires) = (cluster.description, expires.seconds)
+    message.cluster = cluster.description
+    message.expires = expires.seconds
     message.nodes = nodes.map(\.entry)
     var seed = ByteBuffer()
     seed.append(key.seed)
@@ -99,8 +100,11 @@ extension Roster.Node {
 
   package var entry: Varve_Membership_V1_NodeEntry {
     var entry = Varve_Membership_V1_NodeEntry()
-    (entry.id, entry.name, entry.witness) = (id.description, name, isWitness)
-    (entry.host, entry.port) = (address.host, UInt32(address.port))
+    entry.id = id.description
+    entry.name = name
+    entry.witness = isWitness
+    entry.host = address.host
+    entry.port = UInt32(address.port)
     return entry
   }
 }
@@ -137,7 +141,8 @@ extension Refusal {
 extension JoinResponse.File {
   package init(_ path: String, _ content: ByteBuffer) {
     self.init()
-    (self.path, self.content) = (path, content)
+    self.path = path
+    self.content = content
   }
 }
 

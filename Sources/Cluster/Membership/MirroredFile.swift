@@ -91,7 +91,8 @@ extension MirroredFile.Copy {
   /// Returns the stored form of the copy. The checksum covers the file's name, so that the bytes of another
   /// file are not accepted.
   func encoded(name: String) -> ByteBuffer {
-    var (bytes, checksum) = (content, CRC32C())
+    var bytes = content
+    var checksum = CRC32C()
     bytes.append(bigEndian: sequence)
     for part in [ByteBuffer(name), bytes] { checksum.update(part.readable) }
     bytes.append(bigEndian: checksum.value)

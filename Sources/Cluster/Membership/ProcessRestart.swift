@@ -33,7 +33,8 @@ package final class ProcessRestart: Sendable {
 
   /// - Parameter inheritance: returns an entry for the environment of the new image.
   package init(_ context: NodeContext, inheritance: @escaping @Sendable () -> String?) {
-    (self.context, self.inheritance) = (context, inheritance)
+    self.context = context
+    self.inheritance = inheritance
     program = realpath("/proc/self/exe", nil).map { path in
       defer { free(path) }
       return String(cString: path)
@@ -81,7 +82,8 @@ package final class ProcessRestart: Sendable {
   private static func endConnections() {
     // Without /proc, the connections end only with the restart.
     for descriptor in ((try? LocalFileSystem().list("/proc/self/fd")) ?? []).compactMap({ Int32($0.name) }) {
-      var (peer, length) = (sockaddr(), socklen_t(MemoryLayout<sockaddr>.size))
+      var peer = sockaddr()
+      var length = socklen_t(MemoryLayout<sockaddr>.size)
       guard fcntl(descriptor, F_GETFD) == FD_CLOEXEC, getpeername(descriptor, &peer, &length) == 0,
         peer.sa_family != AF_UNIX
       else { continue }

@@ -28,7 +28,8 @@ package struct SealedKeys: Sendable {
   package func seal(_ files: [JoinResponse.File], of cluster: UUID) throws -> ByteBuffer {
     var content = Varve_Membership_V1_StoredIdentity()
     content.entries = files
-    let (plain, context) = (try content.serializedBytes(), ByteBuffer("\(cluster)"))
+    let plain = try content.serializedBytes()
+    let context = ByteBuffer("\(cluster)")
     var sealed = SecureRandom.bytes(count: AEADNonce.byteCount)
     let nonce = try AEADNonce(sealed.readable)
     let encrypted = try keys[0].seal(plain.readable, nonce: nonce, associatedData: context.readable)
@@ -38,7 +39,8 @@ package struct SealedKeys: Sendable {
 
   package func open(_ sealed: ByteBuffer, of cluster: UUID) throws -> [JoinResponse.File] {
     var encrypted = sealed
-    let (nonce, context) = (encrypted.split(min(sealed.count, AEADNonce.byteCount)), ByteBuffer("\(cluster)"))
+    let nonce = encrypted.split(min(sealed.count, AEADNonce.byteCount))
+    let context = ByteBuffer("\(cluster)")
     for key in keys {
       let plain = try? key.open(
         encrypted.readable, nonce: AEADNonce(nonce.readable), associatedData: context.readable)

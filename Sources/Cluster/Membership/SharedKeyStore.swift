@@ -35,7 +35,10 @@ extension SharedKeys {
     try other.check()
     let isOlder = version < other.version
     var new = self
-    if isOlder { (new.version, new.secret) = (other.version, other.secret) }
+    if isOlder {
+      new.version = other.version
+      new.secret = other.secret
+    }
     for (index, own) in rings.enumerated() {
       guard let theirs = other.rings.first(where: { $0.path == own.path }) else { continue }
       let (first, rest) = isOlder ? (theirs.keys, own.keys) : (own.keys, theirs.keys)
@@ -98,7 +101,10 @@ package final class SharedKeyStore: Sendable {
     onChange: @escaping @Sendable (_ hasNewSecret: Bool) async throws -> Void
   ) throws {
     directory = ClusterDirectory(in: data)
-    (self.rings, self.localUser, self.pool, self.onChange) = (rings, localUser, pool, onChange)
+    self.rings = rings
+    self.localUser = localUser
+    self.pool = pool
+    self.onChange = onChange
     let replaced = try directory.replacedKeys()
     applied = LockedValue(replaced)
     // The local user's key file may be older than the data directory, and have a key that was replaced since.
@@ -144,9 +150,13 @@ package final class SharedKeyStore: Sendable {
   @discardableResult
   private func change(_ work: @escaping @Sendable () throws -> SharedKeys) async throws -> SharedKeys {
     try await whileUnchanged {
-      let (old, new) = (applied.withLock { $0 }, try await pool.perform(work))
+      let old = applied.withLock { $0 }
+      let new = try await pool.perform(work)
       if new.version != old.version { try await onChange(new.secret != old.secret) }
-      applied.withLock { ($0.version, $0.secret) = (new.version, new.secret) }
+      applied.withLock {
+        $0.version = new.version
+        $0.secret = new.secret
+      }
       return new
     }
   }

@@ -18,7 +18,8 @@ package struct SpaceBudget: Equatable {
   package let isFull: Bool
 
   init(totalBytes: Int, leftBytes: Int, wasFull: Bool) {
-    (fullReserve, left) = (min(totalBytes / 8, Self.reserveBytesMaximum), leftBytes)
+    fullReserve = min(totalBytes / 8, Self.reserveBytesMaximum)
+    left = leftBytes
     isFull = left < 2 * fullReserve + (wasFull ? fullReserve / 4 : 0)
   }
 
@@ -45,9 +46,11 @@ extension SpaceBudget {
   /// Measures the disk, and gives the file `reserve` its size. It blocks.
   package static func adjustReserve(in data: FilePath, wasFull: Bool, _ logger: Logger) throws -> SpaceBudget
   {
-    let (files, path) = (LocalFileSystem(), data / "reserve")
+    let files = LocalFileSystem()
+    let path = data / "reserve"
     let status = try FileError.nilIfNotFound { () throws(FileError) in try files.status(of: path) }
-    let (held, space) = (status.map { min($0.bytes, $0.allocatedBytes) } ?? 0, try files.space(at: data))
+    let held = status.map { min($0.bytes, $0.allocatedBytes) } ?? 0
+    let space = try files.space(at: data)
     let budget = SpaceBudget(
       totalBytes: Int(clamping: space.totalBytes), leftBytes: Int(min(space.availableBytes, 1 << 60)) + held,
       wasFull: wasFull)

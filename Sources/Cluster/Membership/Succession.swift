@@ -30,7 +30,8 @@ struct Succession {
   /// - Parameter patience: the time for which another node must have a lower handicap before the leader steps
   ///   down.
   init(patience: Duration, remembered: UInt32 = 0) {
-    (self.patience, self.remembered) = (patience, remembered)
+    self.patience = patience
+    self.remembered = remembered
   }
 
   /// Returns the name of the node to which this leader should hand over now.

@@ -17,7 +17,8 @@ struct BlockChecksums {
   init?(dataBytes: Int) {
     guard dataBytes >= Self.dataBytesMinimum else { return nil }
     let pages = (dataBytes - 1) / (Self.blocksMaximum * Self.pageBytes) + 1
-    (self.dataBytes, blockBytes) = (dataBytes, pages * Self.pageBytes)
+    self.dataBytes = dataBytes
+    blockBytes = pages * Self.pageBytes
   }
 
   /// The range of the whole blocks that contain a range of the data.
@@ -39,7 +40,8 @@ struct BlockChecksums {
 
   /// True if the blocks, which begin at `offset` in the chunk's data, match their checksums in the header.
   func match(_ blocks: ByteBuffer, at offset: Int, _ header: ChunkHeader) -> Bool {
-    let (found, start) = (checksums(of: blocks), offset / blockBytes * 4)
+    let found = checksums(of: blocks)
+    let start = offset / blockBytes * 4
     guard let all = header.description.blockChecksums, start + found.count <= all.count else { return false }
     return all.slice(from: start, count: found.count) == found
   }

@@ -9,7 +9,8 @@ extension FileSystem {
   func chunkNames(
     in directory: String, _ root: FilePath
   ) throws(FileError) -> (names: [ChunkFileName], folders: [String]) {
-    var (names, folders): ([ChunkFileName], [String]) = ([], [])
+    var names: [ChunkFileName] = []
+    var folders: [String] = []
     let entries = try FileError.nilIfNotFound { () throws(FileError) in try list(root / directory) }
     // If another disk has its root here, the numbered directories belong to that disk and must be skipped.
     let isDisk = entries?.contains { $0.name == DiskMarker.fileName } ?? false
@@ -60,7 +61,8 @@ extension FileSystem {
     let header: ChunkHeader
     do throws(ChunkFormatError) { header = try found.header.get() } catch { return error }
     let file = try open(path, .read)
-    var (checksum, offset) = (CRC32(), found.bytes - found.dataBytes)
+    var checksum = CRC32()
+    var offset = found.bytes - found.dataBytes
     while offset < found.bytes {
       var block = ByteBuffer()
       try file.read(into: &block, count: min(verifyBlockBytes, found.bytes - offset), at: offset)
@@ -118,15 +120,18 @@ struct FoundChunkFile {
   let header: Result<ChunkHeader, ChunkFormatError>
 
   init(_ beginning: ByteBuffer, bytes: Int, modified: Timestamp) {
-    (self.bytes, self.modified) = (bytes, modified)
+    self.bytes = bytes
+    self.modified = modified
     do throws(ChunkFormatError) {
       let headerBytes = try beginning.withReadableBytes { bytes throws(ChunkFormatError) in
         try ChunkHeader.format(of: bytes).headerBytes
       }
       let parsed = try ChunkHeader(parsing: beginning.readable)
-      (dataBytes, header) = (bytes - headerBytes, .success(parsed))
+      dataBytes = bytes - headerBytes
+      header = .success(parsed)
     } catch {
-      (dataBytes, header) = (0, .failure(error))
+      dataBytes = 0
+      header = .failure(error)
     }
   }
 }

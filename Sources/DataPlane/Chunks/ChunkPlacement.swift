@@ -89,7 +89,8 @@ public struct PlacementStrategy: Sendable {
       }
     }
     let byCredit = disks.sorted { left, right in
-      let (first, second) = (credits[left.number] ?? 0, credits[right.number] ?? 0)
+      let first = credits[left.number] ?? 0
+      let second = credits[right.number] ?? 0
       if abs(first - second) > Self.equalCredits { return first > second }
       if left.availableBytes != right.availableBytes { return left.availableBytes > right.availableBytes }
       return left.id < right.id
@@ -133,7 +134,8 @@ public struct PlacementStrategy: Sendable {
   /// Returns each disk's average number of chunks per stripe, in proportion to the weights but at most 1.
   private static func shares(_ chunks: Int, of weights: [Double]) -> [Double] {
     var shares = [Double](repeating: 0, count: weights.count)
-    var (remaining, weight) = (Double(chunks), weights.reduce(0, +))
+    var remaining = Double(chunks)
+    var weight = weights.reduce(0, +)
     let order = weights.indices.sorted { weights[$0] > weights[$1] }
     for (position, index) in order.enumerated() {
       let share =

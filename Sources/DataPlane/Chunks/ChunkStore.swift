@@ -448,7 +448,8 @@ extension ChunkStore {
     let end = time.monotonic.advanced(by: HolderClient.offlineAfter)
     var patience = Patience.untilStalled
     while !Task.isCancelled {
-      let (stalled, arrivals) = (disks.filter(\.isStalled).map(\.number), diskArrivals)
+      let stalled = disks.filter(\.isStalled).map(\.number)
+      let arrivals = diskArrivals
       do { return try await write(content, of: stripe, patience) } catch {
         if error.isStall { continue }
         guard case .placement = error else { throw error }
@@ -477,7 +478,8 @@ extension ChunkStore {
   private func write(
     _ content: [ByteBuffer], of stripe: NewStripe, _ patience: Patience
   ) async throws(ChunkError) -> Written {
-    let (coding, contentBytes) = (stripe.coding, content.reduce(0) { $0 + $1.count })
+    let coding = stripe.coding
+    let contentBytes = content.reduce(0) { $0 + $1.count }
     guard contentBytes <= coding.stripeBytes else {
       throw .invalid("\(contentBytes) bytes do not fit into a stripe of \(coding.stripeBytes)")
     }
@@ -537,7 +539,8 @@ extension ChunkStore {
   private func write(
     _ content: [ByteBuffer], of stripe: NewStripe, dataChunks: Int, spareChunks: Int, _ patience: Patience
   ) async throws(ChunkError) -> Written {
-    let (coding, contentBytes) = (stripe.coding, content.reduce(0) { $0 + $1.count })
+    let coding = stripe.coding
+    let contentBytes = content.reduce(0) { $0 + $1.count }
     let codec = codec(dataChunks: dataChunks, parityChunks: coding.parityChunks)
     let encoded = try await compute(bytes: contentBytes) { () throws(ChunkError) in
       do throws(StripeCodecError) { return try codec.encode(content) } catch { throw .invalid("\(error)") }
@@ -578,7 +581,8 @@ extension ChunkStore {
     let epoch = syncs.epoch
     var pending = Array(chunks.indices)
     var failedDisks: Set<DiskNumber> = []
-    var (attempt, stall) = (0, ChunkError?.none)
+    var attempt = 0
+    var stall = ChunkError?.none
     while !pending.isEmpty {
       let occupied = failedDisks.union(stripe.disks.compactMap(\.self))
       let placement: [DiskNumber]
@@ -642,7 +646,8 @@ extension ChunkStore {
     spareChunks: Int
   ) throws(PlacementError) -> [DiskNumber] {
     try state.withLock { state throws(PlacementError) in
-      let (disks, kept) = (state.monitor.disks, (stripe.disks.compactMap(\.self), stripe.parityChunks))
+      let disks = state.monitor.disks
+      let kept = (stripe.disks.compactMap(\.self), stripe.parityChunks)
       let placement: [DiskNumber]
       do throws(PlacementError) {
         placement = try state.strategy.place(
@@ -742,7 +747,11 @@ final class DeferredStripes: Sendable {
     let index: UInt64
     let version: UInt64
 
-    init(_ stripe: StoredStripe) { (fileID, index, version) = (stripe.fileID, stripe.index, stripe.version) }
+    init(_ stripe: StoredStripe) {
+      fileID = stripe.fileID
+      index = stripe.index
+      version = stripe.version
+    }
   }
 
   struct Entry {
@@ -802,10 +811,14 @@ extension ChunkStore {
       PackedName(stripe.fileName(ofChunk: 0)) != nil
     else { return nil }
     stripe.checksum = CRC32.checksum(of: content.readable)
-    var (description, message) = (new.description, JournaledStripe())
+    var description = new.description
+    var message = JournaledStripe()
     description.stripeBytes = UInt64(new.coding.stripeBytes)
-    (message.fileID, message.stripe, message.version) = (new.fileID.text(), new.index, new.version)
-    (message.fields, message.content) = (description.encoded(), content)
+    message.fileID = new.fileID.text()
+    message.stripe = new.index
+    message.version = new.version
+    message.fields = description.encoded()
+    message.content = content
     guard let record = try? message.serializedBytes() else { return nil }
     // A slice of the record, whose last field is the content, is kept because the caller's buffer may keep
     // much more memory alive.
@@ -1059,7 +1072,8 @@ extension ChunkStore {
 
   private func durableChunks(of written: UnsyncedStripe) async throws(ChunkError) -> StoredStripe {
     guard var round = written.round else { return written.stripe }
-    var (stripe, patience) = (written.stripe, Patience.untilStalled)
+    var stripe = written.stripe
+    var patience = Patience.untilStalled
     var awaited = stripe.disks.compactMap(\.self)
     while true {
       let outcome = await finish(round)
@@ -1096,7 +1110,8 @@ extension ChunkStore {
     defer { syncs.mutex.unlock() }
     if let outcome = round.withLock({ $0 }) { return outcome }
     let calls = syncs.state.withLock { state in
-      (state.running, state.next) = (round, SyncRounds.Round(nil))
+      state.running = round
+      state.next = SyncRounds.Round(nil)
       state.rounds += 1
       return exchange(&state.pending, with: [:]).sorted { $0.key < $1.key }
     }
@@ -1160,7 +1175,8 @@ extension ChunkStore {
       throw .invalid("bytes \(range) of a stripe that has \(stripe.contentBytes)")
     }
     if range.isEmpty { return (ByteBuffer(), []) }
-    let (first, last) = (range.lowerBound / stripe.shardBytes, (range.upperBound - 1) / stripe.shardBytes)
+    let first = range.lowerBound / stripe.shardBytes
+    let last = (range.upperBound - 1) / stripe.shardBytes
     let start = range.lowerBound - first * stripe.shardBytes
     if first == last, !isDeferred(stripe),
       let part = await readBlocks(around: start..<start + range.count, ofChunk: first, of: stripe)
@@ -1178,7 +1194,8 @@ extension ChunkStore {
   ) async throws(ChunkError) -> (content: ByteBuffer, damage: [ChunkDamage]) {
     guard stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(stripe)") }
     if Task.isCancelled { throw .notRun(.cancelled) }
-    let (shardBytes, chunks) = (stripe.shardBytes, wanted ?? 0..<stripe.dataChunks)
+    let shardBytes = stripe.shardBytes
+    let chunks = wanted ?? 0..<stripe.dataChunks
     let start = chunks.lowerBound * shardBytes
     let count = min(chunks.count * shardBytes, stripe.contentBytes - start)
     if let entry = deferred[stripe] { return (entry.content.slice(from: start, count: count), []) }
@@ -1199,9 +1216,8 @@ extension ChunkStore {
         try await read(chunk, of: stripe, patience)
       }
     }
-    let (shards, codec) = (
-      found.shards, codec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks)
-    )
+    let shards = found.shards
+    let codec = codec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks)
     guard found.count >= stripe.dataChunks else {
       throw .tooFewChunks(needed: stripe.dataChunks, available: found.count, damage: chunkDamage(in: found))
     }
@@ -1251,7 +1267,9 @@ extension ChunkStore {
     mutating func add(_ result: Result<ChunkReading, ChunkError>, of chunk: Int) {
       late.remove(chunk)
       switch result {
-      case .success(.success(let shard)): (shards[chunk], failures[chunk]) = (shard, nil)
+      case .success(.success(let shard)):
+        shards[chunk] = shard
+        failures[chunk] = nil
       case .success(.failure(let kind)): failures[chunk] = kind
       case .failure(let error):
         failures[chunk] = ChunkDamage.Kind(error)
@@ -1287,7 +1305,8 @@ extension ChunkStore {
       if untried.isEmpty {
         guard found.late.count >= needed else { return }
         if Task.isCancelled { throw .notRun(.cancelled) }
-        (untried, patience) = (found.late.sorted(), patience.extended)
+        untried = found.late.sorted()
+        patience = patience.extended
       }
       let chunks = Array(untried.prefix(needed))
       untried.removeFirst(chunks.count)
@@ -1340,7 +1359,8 @@ extension ChunkStore {
   /// Returns the folder for a new file: the hash of its path, with a number appended if a disk or the caller
   /// already uses that folder.
   public func unusedFolder(for path: String, except used: Set<String>) async throws(ChunkError) -> String {
-    let (hash, writable) = (FolderHash(ofPath: path), disks.filter(\.takesWrites).map(\.number))
+    let hash = FolderHash(ofPath: path)
+    let writable = disks.filter(\.takesWrites).map(\.number)
     var collision = 0
     while true {
       let folder = hash.folder(collision: collision)
@@ -1388,9 +1408,11 @@ extension LocalChunkDisk {
   /// - Parameter new: describes the file, and has no entries yet.
   func write(_ new: ChunkIndex, of names: [ChunkFileName], in folder: String) async throws(ChunkError) {
     try await run(.change) { [self] progress throws(FileError) in
-      let (path, now) = (root / folder / ChunkIndex.fileName, new.modified)
+      let path = root / folder / ChunkIndex.fileName
+      let now = new.modified
       var index = try files.readIndex(path).flatMap { $0.fileID == new.fileID ? $0 : nil } ?? new
-      (index.path, index.fileBytes) = (new.path, new.fileBytes)
+      index.path = new.path
+      index.fileBytes = new.fileBytes
       var outdated = Set(index.entries.keys)
       for name in names {
         progress.record()
@@ -1402,7 +1424,8 @@ extension LocalChunkDisk {
           fileBytes: UInt64(found.bytes), checksum: header.dataChecksum, fileName: name.name.text,
           created: found.modified)
         if let known = index.entries[id], known.fileName == entry.fileName, known.checksum == entry.checksum {
-          (entry.created, entry.lastVerified) = (known.created, known.lastVerified)
+          entry.created = known.created
+          entry.lastVerified = known.lastVerified
         }
         index.add(entry, as: id, now: now)
         outdated.remove(id)
@@ -1619,7 +1642,9 @@ extension ChunkStore {
       var probes: [ChunkProbe] = []
       var bytes = 0
     }
-    var (found, calls, filling) = (stripes.map(\.found), [Call](), [DiskNumber: Int]())
+    var found = stripes.map(\.found)
+    var calls = [Call]()
+    var filling = [DiskNumber: Int]()
     for (index, (shards, chunks)) in stripes.enumerated() {
       let stripe = shards.stripe
       for chunk in chunks {
@@ -1667,7 +1692,8 @@ extension ChunkStore {
 
   private func compare(_ found: FoundShards) throws(ChunkError) -> Inspection {
     let stripe = found.stripe
-    var (shards, damage) = (found.shards, chunkDamage(in: found))
+    var shards = found.shards
+    var damage = chunkDamage(in: found)
     let codec = codec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks)
     let available = shards.count { $0 != nil }
     guard available >= stripe.dataChunks else {

@@ -51,7 +51,9 @@ public struct LogEnd: Hashable, Sendable {
   public let milliseconds: Int64
 
   public init(next: Int64, checksum: UInt32, milliseconds: Int64) {
-    (self.next, self.checksum, self.milliseconds) = (next, checksum, milliseconds)
+    self.next = next
+    self.checksum = checksum
+    self.milliseconds = milliseconds
   }
 
   /// Returns nil for bytes that are torn or damaged.
@@ -213,7 +215,8 @@ public struct LogCopyDirectory: Sendable {
   public static let logEndName = "end"
   private static let journalName = "journal"
   private static let failureMarkName = "log-failed"
-  private static let (digits, suffix) = (20, ".log")
+  private static let digits = 20
+  private static let suffix = ".log"
   /// A segment exceeds its usual size only if it is a single batch, and no batch is larger than this.
   private static let segmentBytesMaximum = 256 << 20
 

@@ -212,7 +212,8 @@ public struct DiskMonitor: Sendable {
     guard let index = index(of: number) else { return nil }
     disks[index].totalBytes = totalBytes
     disks[index].availableBytes = availableBytes
-    (disks[index].availableInodes, disks[index].device) = (availableInodes, device)
+    disks[index].availableInodes = availableInodes
+    disks[index].device = device
     disks[index].lastChecked = time
     disks[index].consecutiveFailures = 0
     switch disks[index].checkedState {
@@ -245,7 +246,8 @@ public struct DiskMonitor: Sendable {
   public mutating func setStalled(_ number: DiskNumber, _ isStalled: Bool) -> DiskChange? {
     guard let index = index(of: number) else { return nil }
     let before = disks[index].state
-    (disks[index].isStalled, disks[index].isUnreachable) = (isStalled, false)
+    disks[index].isStalled = isStalled
+    disks[index].isUnreachable = false
     return change(index, from: before)
   }
 
@@ -253,7 +255,8 @@ public struct DiskMonitor: Sendable {
   mutating func setUnreachable(_ number: DiskNumber, reason: String) -> DiskChange? {
     guard let index = index(of: number) else { return nil }
     let before = disks[index].state
-    (disks[index].isStalled, disks[index].isUnreachable) = (false, true)
+    disks[index].isStalled = false
+    disks[index].isUnreachable = true
     _ = change(index, to: .offline, reason)
     return change(index, from: before)
   }
@@ -283,7 +286,10 @@ public struct DiskMonitor: Sendable {
     let before = disks[index].state
     disks[index].checkedState = state
     disks[index].failure = reason
-    if state == .online { (disks[index].wasOnline, disks[index].needsValidation) = (true, false) }
+    if state == .online {
+      disks[index].wasOnline = true
+      disks[index].needsValidation = false
+    }
     if state == .offline { disks[index].needsValidation = disks[index].wasOnline }
     return change(index, from: before)
   }

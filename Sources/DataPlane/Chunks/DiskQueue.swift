@@ -125,16 +125,21 @@ final class DiskQueue: Sendable {
   }
 
   private func submit(_ work: Work, to lane: Schedule.Lane, _ patience: Patience, bytes: Int, mustRun: Bool) {
-    var (thread, wakesWatchdog) = (ThreadSemaphore?.none, false)
+    var thread = ThreadSemaphore?.none
+    var wakesWatchdog = false
     do throws(ChunkError) {
       let admission = try state.withLock { state throws(ChunkError) in
         if state.idle[lane.rawValue].isEmpty { try addThread(to: lane, &state) }
         state.lastID += 1
         var call = Schedule.Call(id: state.lastID, lane: lane, work: work, patience: patience)
-        (call.allowance, call.mustRun) = (.seconds(bytes / Self.bytesPerSecondMinimum), mustRun)
+        call.allowance = .seconds(bytes / Self.bytesPerSecondMinimum)
+        call.mustRun = mustRun
         let admission = state.schedule.submit(call)
         if admission != .refused { thread = state.idle[lane.rawValue].popLast() }
-        if state.lastTick == nil { (state.lastTick, wakesWatchdog) = (time.monotonic, true) }
+        if state.lastTick == nil {
+          state.lastTick = time.monotonic
+          wakesWatchdog = true
+        }
         return admission
       }
       thread?.signal()
@@ -205,7 +210,8 @@ final class DiskQueue: Sendable {
   private func tick() {
     var events: [Event] = []
     let (expired, onEvent) = state.withLock { state in
-      let (now, wasStalled) = (time.monotonic, state.schedule.isStalled)
+      let now = time.monotonic
+      let wasStalled = state.schedule.isStalled
       // Time in which the watchdog did not run either, as in a paused process, says nothing about the disk.
       let expired = state.schedule.advance(by: min(now.since(state.lastTick ?? now), Self.tickInterval * 2))
       state.lastTick = state.schedule.isIdle ? nil : now

@@ -26,7 +26,10 @@ struct DiskSchedule<Work> {
     fileprivate var sinceStall = Duration.zero
 
     init(id: UInt64, lane: Lane, work: Work, patience: Patience?) {
-      (self.id, self.lane, self.work, self.patience) = (id, lane, work, patience)
+      self.id = id
+      self.lane = lane
+      self.work = work
+      self.patience = patience
     }
 
     /// True for a change that may take effect although its caller has stopped waiting.

@@ -7,7 +7,9 @@ public struct DiskSite: Hashable, Sendable {
   public var isDraining: Bool
 
   public init(node: String, label: String = "", isDraining: Bool = false) {
-    (self.node, self.label, self.isDraining) = (node, label, isDraining)
+    self.node = node
+    self.label = label
+    self.isDraining = isDraining
   }
 }
 

@@ -60,7 +60,8 @@ final class LocalChunkDisk: ChunkDisk {
     packs = ChunkPacks(
       onDisk: root, files: files, unsynced: isInCluster ? nil : unsynced, time: time, random: random, log: log
     )
-    (packsChunks, minFreeBytes) = (store.packsChunks, disk.minFreeBytes)
+    packsChunks = store.packsChunks
+    minFreeBytes = disk.minFreeBytes
     queue = try DiskQueue(disk.number, threads: store.threadsPerDisk, policy: store.monitoring, time: time)
     queue.onEvent { [weak self] event in
       if event == .longSync { self?.beginProbe() } else { onStall(event == .stalled) }
@@ -228,7 +229,8 @@ final class LocalChunkDisk: ChunkDisk {
 
   func sample() async throws(ChunkError) -> (chunks: Int, corrupt: Int) {
     try await run(.read) { [self] progress throws(FileError) in
-      var (chunks, corrupt) = (0, 0)
+      var chunks = 0
+      var corrupt = 0
       for _ in 0..<Self.sampleMaximum where chunks < Self.sampleMaximum {
         let number = Int(random.next(below: UInt64(FolderHash.topDirectories))) + 1
         let found = try chunkNames(in: FolderHash.directoryName(number), progress)
@@ -334,7 +336,8 @@ final class LocalChunkDisk: ChunkDisk {
   }
 
   func pack(_ chunks: [SmallChunk]) async throws(ChunkError) {
-    let (now, bytes) = (time.wall, chunks.reduce(0) { $0 + $1.bytes.count })
+    let now = time.wall
+    let bytes = chunks.reduce(0) { $0 + $1.bytes.count }
     let packed = chunks.filter { 1...Pack.chunkBytesMaximum ~= $0.bytes.count }.compactMap { chunk in
       PackedName(chunk.name).map { PackedChunk(name: $0, bytes: chunk.bytes, modified: now) }
     }
@@ -409,10 +412,12 @@ final class LocalChunkDisk: ChunkDisk {
   /// Creates a chunk's file, and its folder if the folder is missing. The top directory is not created, so
   /// that a missing mount is an error.
   private func create(_ name: ChunkFileName, of fileID: UUID) throws(FileError) -> Creation {
-    let (path, isFirst) = (root / name.path, name.name.stripe == 0 && name.name.version == 1)
+    let path = root / name.path
+    let isFirst = name.name.stripe == 0 && name.name.version == 1
     // The folder of a new file is probably missing.
     var createsFolder = name.hasOwnFolder && isFirst
-    var (attempts, replaces) = (0, false)
+    var attempts = 0
+    var replaces = false
     while true {
       do {
         if createsFolder { try files.createDirectory(path.parent) }

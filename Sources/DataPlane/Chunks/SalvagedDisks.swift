@@ -50,7 +50,8 @@ public struct SalvagedDisks {
 
   /// Reads the headers in a top directory of all disks. A file has all its chunks in one top directory.
   public func scan(topDirectory number: Int) -> (files: [SalvagedFile], gaps: [Gap]) {
-    var (chunks, found) = ([FoundChunk](), [Gap]())
+    var chunks = [FoundChunk]()
+    var found = [Gap]()
     for (index, disk) in disks.enumerated() {
       func attempt<Output>(in prefix: String, _ read: () throws -> Output) -> Output? {
         do { return try read() } catch {
@@ -59,7 +60,8 @@ public struct SalvagedDisks {
         }
       }
       let top = FolderHash.directoryName(number)
-      var (names, directories) = (attempt(in: top) { try disk.names(inTopDirectory: number) } ?? [], [top])
+      var names = attempt(in: top) { try disk.names(inTopDirectory: number) } ?? []
+      var directories = [top]
       while let directory = directories.popLast() {
         let listing = attempt(in: directory) { try files.chunkNames(in: directory, disk.root) }
         names += listing?.names ?? []

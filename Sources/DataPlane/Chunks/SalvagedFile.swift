@@ -93,7 +93,8 @@ private struct ContentOrder: Comparable {
   init(_ chunk: FoundChunk) {
     let modified: Timestamp? =
       if case .success(let header) = chunk.header { header.description.modified } else { nil }
-    (time, version) = (modified?.nanoseconds ?? .min, chunk.name.version)
+    time = modified?.nanoseconds ?? .min
+    version = chunk.name.version
   }
 
   static func < (left: Self, right: Self) -> Bool { (left.time, left.version) < (right.time, right.version) }

@@ -60,7 +60,8 @@ public struct StripeCodec: Sendable {
     shards.reserveCapacity(chunks)
     var checksums: [UInt32] = []
     checksums.reserveCapacity(chunks)
-    var (cursor, stripeChecksum) = (PieceCursor(pieces), UInt32(0))
+    var cursor = PieceCursor(pieces)
+    var stripeChecksum = UInt32(0)
     for _ in 0..<dataChunks {
       let (shard, filled) = cursor.next(shardBytes)
       let checksum = shard.withReadableBytes { bytes in
@@ -144,7 +145,10 @@ private struct PieceCursor {
   ///
   /// - Returns: the shard, and the number of bytes before the zeros.
   mutating func next(_ count: Int) -> (shard: ByteBuffer, filled: Int) {
-    while index < pieces.count, offset == pieces[index].count { (index, offset) = (index + 1, 0) }
+    while index < pieces.count, offset == pieces[index].count {
+      index = index + 1
+      offset = 0
+    }
     if index < pieces.count, pieces[index].count - offset >= count {
       defer { offset += count }
       return (pieces[index].slice(from: offset, count: count), count)
@@ -154,7 +158,10 @@ private struct PieceCursor {
       let part = min(count - shard.count, pieces[index].count - offset)
       shard.append(pieces[index].slice(from: offset, count: part))
       offset += part
-      if offset == pieces[index].count { (index, offset) = (index + 1, 0) }
+      if offset == pieces[index].count {
+        index = index + 1
+        offset = 0
+      }
     }
     let filled = shard.count
     shard.append(repeating: 0, count: count - filled)

@@ -119,7 +119,8 @@ public struct RedundancyRules: Sendable {
   /// than its policy. Waiting does not help a stripe that is lost for good.
   public func isAwaited(_ stripe: StripeLayout, by node: String) -> Bool {
     guard stripe.disks.count(where: { $0.map(isGivenUp) == false }) >= stripe.dataChunks else { return false }
-    let (isExposed, isDegraded) = (spareNodes(of: stripe) == 0, isDegraded(stripe))
+    let isExposed = spareNodes(of: stripe) == 0
+    let isDegraded = isDegraded(stripe)
     guard isExposed || isDegraded else { return false }
     // The remedies ignore the node's disks until these disks work, so no remedy can be judged yet.
     guard disks.contains(where: { $0.node == node && $0.state == .online }) else { return true }
@@ -153,7 +154,8 @@ public struct RedundancyRules: Sendable {
 
   /// Returns the number of disks or nodes that can be lost before fewer than `dataChunks` chunks are left.
   private static func spare(_ chunks: [some Hashable], dataChunks: Int) -> Int {
-    var (left, spare) = (chunks.count, 0)
+    var left = chunks.count
+    var spare = 0
     for count in Dictionary(chunks.map { ($0, 1) }, uniquingKeysWith: +).values.sorted(by: >) {
       left -= count
       if left < dataChunks { break }
@@ -177,8 +179,10 @@ public struct RedundancyRules: Sendable {
     guard spareDisks(of: stripe) != nil else { return nil }
     let used = stripe.disks.compactMap(\.self).filter { !isGivenUp($0) }
     if used.contains(where: { emptied.contains($0) && states[$0] == .online }) { return .repair }
-    let (lost, shared) = (stripe.disks.count - used.count, used.count - Set(used).count)
-    let (isCrowded, isDrained) = (isCrowded(stripe), isOnDrainingNode(stripe))
+    let lost = stripe.disks.count - used.count
+    let shared = used.count - Set(used).count
+    let isCrowded = isCrowded(stripe)
+    let isDrained = isOnDrainingNode(stripe)
     if lost == 0 && shared == 0 && !stripe.isNarrow && !isCrowded && !isDrained { return nil }
     let free = disks.filter {
       $0.takesWrites && !used.contains($0.number) && $0.hasSpace(for: stripe.chunkFileBytes)

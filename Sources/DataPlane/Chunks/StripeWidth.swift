@@ -93,7 +93,8 @@ extension PlacementPolicy {
 
   /// Simulates filling the disks with the widest stripes first, and returns the bytes of content that fit.
   private static func content(of sizes: [Double], _ dataChunks: Int, _ parityChunks: Int) -> Double {
-    var (sizes, content) = (sizes.sorted(by: >), 0.0)
+    var sizes = sizes.sorted(by: >)
+    var content = 0.0
     for width in (1...dataChunks).reversed() where sizes.count >= width + parityChunks {
       // A disk that is larger than its share has a chunk of every stripe, and the other disks must hold the
       // remaining chunks.

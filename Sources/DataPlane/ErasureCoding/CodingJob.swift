@@ -38,7 +38,8 @@ public struct CodingJob: Sendable {
   ) async throws(Failure) {
     let freeBuffers = LockedValue<[StripeBuffer]>([])
     let failure = await withTaskGroup(of: Failure?.self) { group in
-      var (offset, running) = (0, 0)
+      var offset = 0
+      var running = 0
       var failure: Failure?
       while true {
         // Queued work belongs to requests, which have priority.
@@ -136,7 +137,8 @@ public final class StripeBuffer: @unchecked Sendable {
 
   /// Compares the first `count` bytes of two shards.
   public func hasSame(_ shard: Int, as other: Int, count: Int) -> Bool {
-    let (bytes, others) = (bytes(of: shard, count: count), bytes(of: other, count: count))
+    let others = bytes(of: other, count: count)
+    let bytes = bytes(of: shard, count: count)
     guard let start = bytes.baseAddress, let other = others.baseAddress else { return true }
     return withExtendedLifetime(self) { memcmp(start, other, count) == 0 }
   }

@@ -71,7 +71,8 @@ public struct CodingMatrix: Hashable, Sendable {
 
   /// The inverse of a square matrix; nil when it is singular.
   private static func inverse(of matrix: [UInt8], _ size: Int) -> [UInt8]? {
-    var (scratch, inverse) = (matrix, [UInt8](repeating: 0, count: size * size))
+    var scratch = matrix
+    var inverse = [UInt8](repeating: 0, count: size * size)
     return gf_invert_matrix(&scratch, &inverse, Int32(size)) == 0 ? inverse : nil
   }
 

@@ -20,7 +20,8 @@ public struct CodingPlan: Sendable {
     precondition(coefficients.count == sources * targets, "a coefficient for each source in each target")
     self.sources = sources
     self.targets = targets
-    var (coefficients, tables) = (coefficients, [UInt8](repeating: 0, count: 32 * coefficients.count))
+    var coefficients = coefficients
+    var tables = [UInt8](repeating: 0, count: 32 * coefficients.count)
     ec_init_tables(Int32(sources), Int32(targets), &coefficients, &tables)
     self.tables = tables
   }

@@ -137,7 +137,8 @@ public struct ReedSolomon: Sendable {
     let expected = others.compactMap { shards[$0] }
     let byteCount = sources.first?.count ?? 0
     // Wrong combinations usually differ within the first bytes, so the first range is short.
-    var (offset, length) = (0, 4096)
+    var offset = 0
+    var length = 4096
     while offset < byteCount {
       length = min(length, byteCount - offset)
       let computed = recovery.codingPlan.compute(

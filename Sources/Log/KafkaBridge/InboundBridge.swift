@@ -54,7 +54,8 @@ struct InboundBridge {
 
   private mutating func copy() async throws(BridgeError) {
     var refresh = time.monotonic
-    var (storing, commit) = (refresh, refresh)
+    var storing = refresh
+    var commit = refresh
     while !Task.isCancelled {
       let now = time.monotonic
       if now >= refresh {
@@ -245,9 +246,9 @@ struct InboundBridge {
       if copiesSettings { settings.apply(kafka: source) }
       do throws(LogError) { try await log.requireRebuilds(from: name, with: settings) } catch {
         let own = existing.settings
-        (settings.cleanup, settings.retentionAge, settings.retentionBytes) = (
-          own.cleanup, own.retentionAge, own.retentionBytes
-        )
+        settings.cleanup = own.cleanup
+        settings.retentionAge = own.retentionAge
+        settings.retentionBytes = own.retentionBytes
         logger.debug("topic keeps its retention", ["topic": .string(text), "cause": .error(error)])
       }
       if settings == existing.settings { return existing }

@@ -14,7 +14,8 @@ struct InboundPartition: Sendable {
   private var batches: InboundBatches
   private var batchesSincePair = batchesPerPair
   /// Records and bytes that were appended since the last report.
-  var (copied, bytes) = (0, 0)
+  var copied = 0
+  var bytes = 0
   /// Records that were left out since the last report, because they came from the local log.
   var skipped = 0
 

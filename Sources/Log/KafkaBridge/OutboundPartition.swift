@@ -291,7 +291,8 @@ struct OutboundPartition: Sendable {
       _ = try await kafka { () throws(KafkaClientError) in try await producer.transact(messages) }
       progress.noteTransaction()
     }
-    (progress.lastCommit, progress.committed) = (now, progress.position.source)
+    progress.lastCommit = now
+    progress.committed = progress.position.source
     let position = LogOffset(progress.position.source)
     try await local { () throws(LogError) in
       try await bridge.log.commit(

@@ -77,7 +77,10 @@ final class ClientHandle: Sendable {
   func perform<Output: Sendable>(
     _ work: @escaping @Sendable (OpaquePointer) throws(KafkaClientError) -> Output
   ) async throws(KafkaClientError) -> Output {
-    let (client, account, applied, access) = (client, account, appliedPassword, context.access)
+    let client = client
+    let account = account
+    let applied = appliedPassword
+    let access = context.access
     return try await pool.perform(whenFull: .wait, refusal: { KafkaClientError($0) }) {
       () throws(KafkaClientError) in
       if let account, case let password = account.password.reveal(),
@@ -181,7 +184,9 @@ final class ClientHandle: Sendable {
       return !isClosed
     }
     guard isFirst else { return }
-    let (client, context, isMember) = (client, context, isMember)
+    let client = client
+    let context = context
+    let isMember = isMember
     do {
       try pool.start {
         release()

@@ -10,12 +10,14 @@ public struct CloudEventSource: Sendable {
   /// - Parameter topicID: keeps the events apart from the events of another topic with the same name and
   ///   offsets.
   public init(_ partition: PartitionID, topicID: UUID) {
-    (idPrefix, source) = ("\(partition.topic)/\(partition.index)/", "varve:\(topicID)")
+    idPrefix = "\(partition.topic)/\(partition.index)/"
+    source = "varve:\(topicID)"
   }
 
   /// The attributes that a record with `ce_type` lacks. They are the same at every attempt.
   public func missingAttributes(of stored: StoredRecord) -> [RecordHeader] {
-    let (record, timestamp) = (stored.record, stored.timestamp)
+    let record = stored.record
+    let timestamp = stored.timestamp
     guard let type = record.headers.first(where: { $0.key.hasSameBytes(as: "ce_type") })?.value else {
       return []
     }

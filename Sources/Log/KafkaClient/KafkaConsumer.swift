@@ -125,7 +125,8 @@ public final class KafkaConsumer: Sendable {
   public func knownEnds(of positions: [KafkaPosition]) async throws(KafkaClientError) -> [KafkaPosition] {
     try await handle.perform { client throws(KafkaClientError) in
       positions.compactMap { position in
-        var (low, high): (Int64, Int64) = (0, 0)
+        var low: Int64 = 0
+        var high: Int64 = 0
         let code = rd_kafka_get_watermark_offsets(
           client, position.topic, Int32(position.partition), &low, &high)
         guard code == RD_KAFKA_RESP_ERR_NO_ERROR, high >= 0 else { return nil }

@@ -58,7 +58,9 @@ extension ConsumedRecord {
     var list: OpaquePointer?
     guard rd_kafka_message_headers(message, &list) == RD_KAFKA_RESP_ERR_NO_ERROR, let list else { return [] }
     return (0..<rd_kafka_header_cnt(list)).compactMap { index in
-      var (name, value, size): (UnsafePointer<CChar>?, UnsafeRawPointer?, Int) = (nil, nil, 0)
+      var name: UnsafePointer<CChar>? = nil
+      var value: UnsafeRawPointer? = nil
+      var size: Int = 0
       let code = rd_kafka_header_get_all(list, index, &name, &value, &size)
       guard code == RD_KAFKA_RESP_ERR_NO_ERROR, let name else { return nil }
       return RecordHeader(key: String(cString: name), value: ByteBuffer(copying: value, count: size))

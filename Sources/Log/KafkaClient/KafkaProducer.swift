@@ -185,7 +185,8 @@ public final class KafkaProducer: Sendable {
       }
       // The delivery report of a failed message is more specific than the error of its transaction.
       guard var cause = deliveries.failure else { throw error }
-      (cause.isFatal, cause.isAbortable) = (error.isFatal, error.isAbortable)
+      cause.isFatal = error.isFatal
+      cause.isAbortable = error.isAbortable
       throw cause
     }
   }

@@ -11,7 +11,8 @@ import Runtime
 /// `@unchecked Sendable`: its variables are used on the client's thread only.
 public final class KafkaTopicReader: @unchecked Sendable {
   /// The limits of what is fetched ahead, for all partitions together.
-  private static let (queuedBytes, queuedRecords) = (32 << 20, 100_000)
+  private static let queuedBytes = 32 << 20
+  private static let queuedRecords = 100_000
   private static let recordsAtOnce = 512
   private static let waitMilliseconds: Int32 = 20
 
@@ -132,17 +133,20 @@ private struct BatchEncoder: ~Copyable {
     baseOffset: 0, lastOffsetDelta: 0, baseTimestamp: 0, maxTimestamp: 0, recordCount: 0)
 
   mutating func add(_ message: UnsafeMutablePointer<rd_kafka_message_t>) {
-    let (content, time) = (message.pointee, rd_kafka_message_timestamp(message, nil))
+    let content = message.pointee
+    let time = rd_kafka_message_timestamp(message, nil)
     if (time &- header.baseTimestamp).magnitude > UInt64(Self.millisecondsMaximum)
       || sink.count > Self.bytesMaximum || content.offset - header.baseOffset > Int64(Int32.max)
     {
       endBatch()
     }
     if header.recordCount == 0 {
-      (header.baseOffset, header.baseTimestamp) = (content.offset, time)
+      header.baseOffset = content.offset
+      header.baseTimestamp = time
       sink.advance(RecordBatchHeader.byteCount)
     }
-    (header.lastOffsetDelta, header.maxTimestamp) = (Int32(content.offset - header.baseOffset), time)
+    header.lastOffsetDelta = Int32(content.offset - header.baseOffset)
+    header.maxTimestamp = time
     header.recordCount += 1
     record.truncate(to: 0)
     record.put(0 as UInt8)
@@ -155,7 +159,9 @@ private struct BatchEncoder: ~Copyable {
       rd_kafka_message_headers(message, &list) == RD_KAFKA_RESP_ERR_NO_ERROR ? rd_kafka_header_cnt(list) : 0
     record.append(number: count)
     for index in 0..<count {
-      var (name, value, size): (UnsafePointer<CChar>?, UnsafeRawPointer?, Int) = (nil, nil, 0)
+      var name: UnsafePointer<CChar>? = nil
+      var value: UnsafeRawPointer? = nil
+      var size: Int = 0
       rd_kafka_header_get_all(list, index, &name, &value, &size)
       record.append(field: name, count: name.map { strlen($0) } ?? 0)
       record.append(field: value, count: size)

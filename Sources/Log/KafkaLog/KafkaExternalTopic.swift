@@ -29,7 +29,8 @@ package final class KafkaExternalTopic: ExternalTopic {
   init(_ name: TopicName, _ client: KafkaClientSettings) {
     var client = client
     client.properties.insert(contentsOf: KafkaLog.clientDefaults, at: 0)
-    (self.name, self.client) = (name, client)
+    self.name = name
+    self.client = client
     state = LockedValue(State(metadata: .failure(.remote("the Kafka cluster has not described \(name) yet"))))
   }
 
@@ -108,7 +109,8 @@ package final class KafkaExternalTopic: ExternalTopic {
     let waiters = state.withLock { state -> [UInt64: @Sendable () -> Void] in
       state.looks.ended = state.looks.begun
       guard case .success(var metadata) = state.metadata else {
-        (state.metadata, state.lastLook) = (outcome, time.monotonic)
+        state.metadata = outcome
+        state.lastLook = time.monotonic
         return [:]
       }
       let old = metadata.extents
@@ -121,7 +123,9 @@ package final class KafkaExternalTopic: ExternalTopic {
         {
           metadata.interruptions += 1
         }
-        (metadata.extents, metadata.settings, metadata.failure) = (new.extents, new.settings, nil)
+        metadata.extents = new.extents
+        metadata.settings = new.settings
+        metadata.failure = nil
       }
       state.metadata = .success(metadata)
       return metadata.extents == old ? [:] : exchange(&state.waiters, with: [:])

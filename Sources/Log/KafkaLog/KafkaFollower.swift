@@ -17,7 +17,10 @@ package final class KafkaFollower: @unchecked Sendable {
     /// The last time at which the log was known to be current; nil if it has not followed Kafka yet.
     let currentAt: Timestamp?
 
-    package init(_ log: EventLog, currentAt: Timestamp?) { (self.log, self.currentAt) = (log, currentAt) }
+    package init(_ log: EventLog, currentAt: Timestamp?) {
+      self.log = log
+      self.currentAt = currentAt
+    }
   }
 
   /// The error for a topic list that is too old to be continued. The log is emptied when it is opened again.
@@ -86,8 +89,12 @@ package final class KafkaFollower: @unchecked Sendable {
     logger: Logger = .disabled
   ) throws {
     self.time = time
-    (self.kafka, self.logger, log, currentAt) = (kafka, logger, target?.log, target?.currentAt)
-    (consumer, doubts) = (try kafka.consumer(), target?.log.doubts)
+    self.kafka = kafka
+    self.logger = logger
+    log = target?.log
+    currentAt = target?.currentAt
+    consumer = try kafka.consumer()
+    doubts = target?.log.doubts
   }
 
   package func close() async { await consumer.close() }
@@ -95,9 +102,10 @@ package final class KafkaFollower: @unchecked Sendable {
   /// Makes the follower copy only shared partitions from now on. No call of `advance` may be running.
   func beginLeading() {
     changed.formUnion(goal?.bounds.keys.map(\.self) ?? [])
-    (isLeading, readers, goal, needsAssignment) = (
-      true, readers.filter(\.value.partition.isWrittenByAllNodes), nil, true
-    )
+    isLeading = true
+    readers = readers.filter(\.value.partition.isWrittenByAllNodes)
+    goal = nil
+    needsAssignment = true
   }
 
   /// True if the log has all changes that have been read from `varve.leader`.
@@ -152,7 +160,8 @@ package final class KafkaFollower: @unchecked Sendable {
     guard hasReadLeaderTopic else { return }
     if isLeading { changed.formIntersection(kafka.sharedPartitions(in: bounds)) }
     guard let log, !isLeading || goal != nil || !changed.isEmpty else {
-      (copiedEnd, changed) = (position, [])
+      copiedEnd = position
+      changed = []
       return
     }
     obstacle = objection(to: log) ?? obstacle
@@ -193,7 +202,8 @@ package final class KafkaFollower: @unchecked Sendable {
       position = consumed.stored.offset + 1
       if let record = try LeaderRecord(consumed.stored.record) { take(record) }
     case .end(let end) where end.topic == kafka.leaderTopic:
-      (position, hasReadLeaderTopic) = (max(position, end.offset), true)
+      position = max(position, end.offset)
+      hasReadLeaderTopic = true
     case .record(let consumed):
       guard let id = partition(consumed.topic, consumed.partition), let bounds = bounds[id] else { return }
       try readers[id]?.machine.take(consumed.stored, bounds)
@@ -225,7 +235,10 @@ package final class KafkaFollower: @unchecked Sendable {
     case .barrier: break
     case .heartbeat(let node):
       heartbeatEnd = position
-      if hasReadLeaderTopic { (heartbeats, successor) = (heartbeats + 1, node) }
+      if hasReadLeaderTopic {
+        heartbeats = heartbeats + 1
+        successor = node
+      }
     case .announcement(let node, let address): announcements[node] = address
     case .bounds(let id, let new):
       bounds[id] = new
@@ -267,7 +280,11 @@ package final class KafkaFollower: @unchecked Sendable {
   /// Stores what has been read. Returns true if the log has reached the goal.
   private func approachGoal(in log: EventLog) async throws -> Bool {
     let (end, wanted) = goal ?? (position, bounds.filter { changed.contains($0.key) })
-    if goal == nil { (goal, changed, lastStored) = ((end, wanted), [], time.monotonic) }
+    if goal == nil {
+      goal = (end, wanted)
+      changed = []
+      lastStored = time.monotonic
+    }
     // The topic list creates and deletes the other partitions.
     let list = log.topicList.id
     try await store([list], wanted, in: log)
@@ -303,7 +320,9 @@ package final class KafkaFollower: @unchecked Sendable {
     where !partition.remoteOffsets.isEmpty && bounds.first > partition.remoteOffsets.lowerBound {
       try await partition.setRemoteStart(bounds.first)
     }
-    (goal, copiedEnd, currentAt) = (nil, end, time.wall)
+    goal = nil
+    copiedEnd = end
+    currentAt = time.wall
     return true
   }
 
@@ -321,7 +340,8 @@ package final class KafkaFollower: @unchecked Sendable {
       if reader.machine.needsSeek
         || !reader.isAssigned && (hasOtherWriters || reader.machine.position < bounds.kafkaEnd)
       {
-        (reader.isAssigned, needsAssignment) = (true, true)
+        reader.isAssigned = true
+        needsAssignment = true
       }
       if reader.machine.foreignRecords > 0, hasForeignRecords.insert(id.topic).inserted {
         let effect = bounds.isCompacted ? "Kafka removes the log's records with the same keys" : "none"
@@ -377,7 +397,8 @@ package final class KafkaFollower: @unchecked Sendable {
 
   private static func append(_ batches: [PartitionImport.Batch], to partition: Partition) async throws {
     let compression = partition.settings.compression
-    var (update, epochs) = (PartitionUpdate(), partition.progress.epochs)
+    var update = PartitionUpdate()
+    var epochs = partition.progress.epochs
     var gaps = 0
     for entry in batches {
       let header = entry.batch.header

@@ -133,7 +133,8 @@ public final class KafkaLog: Sendable {
   /// leader requests, since the log's retention also waits for consumers.
   private static func settings(of topic: TopicName, _ own: TopicSettings) -> TopicSettings {
     var settings = own
-    (settings.retentionAge, settings.retentionBytes) = (nil, nil)
+    settings.retentionAge = nil
+    settings.retentionBytes = nil
     settings.cleanup = own.cleanup.compacts ? .compactDelete : .delete
     settings.tombstoneRetention = max(own.tombstoneRetention, tombstoneRetention(of: topic))
     settings.batchBytesMaximum = messageBytesMaximum
@@ -144,10 +145,12 @@ public final class KafkaLog: Sendable {
 
   package func createLeaderTopic() async throws {
     var settings = TopicSettings()
-    (settings.cleanup, settings.segmentAge) = (.compact, .seconds(600))
+    settings.cleanup = .compact
+    settings.segmentAge = .seconds(600)
     // Compaction is delayed, because a reader that is sent to an offset must find every change before that
     // offset, and not a later change in its place.
-    (settings.compactionLag, settings.tombstoneRetention) = (.seconds(300), .seconds(600))
+    settings.compactionLag = .seconds(300)
+    settings.tombstoneRetention = .seconds(600)
     settings.batchBytesMaximum = Self.messageBytesMaximum
     if try await listing(of: leaderTopic) == nil { try await create(leaderTopic, settings) }
     try await configure(leaderTopic, settings)
@@ -171,9 +174,8 @@ public final class KafkaLog: Sendable {
       throw refusal(
         "with its prefix it has more than the \(Self.nameBytesMaximum) characters that Kafka allows")
     }
-    let (listings, hint) = (
-      try await administrator.topics(), "event_log.kafka.topic_prefix keeps the names apart"
-    )
+    let listings = try await administrator.topics()
+    let hint = "event_log.kafka.topic_prefix keeps the names apart"
     let unknown = (0..<(listings[name]?.partitions ?? 0)).map { PartitionID(topic, $0) }.filter {
       known[$0] == nil
     }
@@ -309,7 +311,8 @@ extension KafkaLog {
   /// Reads the first batches of a range from Kafka, to heal a damaged partition. The brokers take the place
   /// of the other nodes here.
   func copy(_ range: Range<Int64>, of partition: Partition, in log: EventLog) async throws -> PartitionCopy {
-    let (time, own) = (SystemTime(), partition.progress)
+    let time = SystemTime()
+    let own = partition.progress
     let deadline = time.monotonic.advanced(by: Self.copyTimeout)
     func checkTime() throws {
       try Task.checkCancellation()
@@ -332,7 +335,8 @@ extension KafkaLog {
     var copy = PartitionCopy(
       progress: ReplicaProgress(end: own.highWatermark, highWatermark: own.highWatermark, epochs: own.epochs))
     copy.isAuthoritative = true
-    let (start, end) = (range.lowerBound, min(range.upperBound, own.highWatermark))
+    let start = range.lowerBound
+    let end = min(range.upperBound, own.highWatermark)
     let local = ReplicaProgress(first: start, end: start, highWatermark: start, epochs: own.epochs)
     guard start < end,
       case .read(var machine) = try PartitionImport.start(

@@ -85,7 +85,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
   private func block<Output: Sendable>(_ work: @escaping @Sendable () async throws(LogError) -> Output)
     throws(LogError) -> Output
   {
-    let (outcome, done) = (LockedValue<Result<Output, LogError>>(.failure(.cancelled)), ThreadSemaphore())
+    let outcome = LockedValue<Result<Output, LogError>>(.failure(.cancelled))
+    let done = ThreadSemaphore()
     try Self.started().spawn {
       defer { done.signal() }
       do throws(LogError) {
@@ -102,7 +103,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
   private func withBounds<Output: Sendable>(
     of range: RemoteRange, _ body: @escaping @Sendable (PartitionBounds, EventLoop) async throws -> Output
   ) async throws(LogError) -> Output {
-    let (loop, id) = (try Self.started(), range.partition)
+    let loop = try Self.started()
+    let id = range.partition
     do {
       return try await loop.run { [self] () async throws -> Output in
         try await turns.acquire()
@@ -145,7 +147,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
   private func read(_ range: RemoteRange, _ bounds: PartitionBounds, on loop: EventLoop) async throws
     -> [RecordBatch]
   {
-    let (start, end) = (range.offsets.lowerBound, range.offsets.upperBound)
+    let start = range.offsets.lowerBound
+    let end = range.offsets.upperBound
     guard start >= bounds.first else {
       throw LogError.offsetOutOfRange(
         range.partition, requested: LogOffset(start), first: LogOffset(bounds.first),
@@ -155,7 +158,9 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
     if cursor.consumer == nil { cursor.machine.needsSeek = true }
     let consumer = try cursor.consumer ?? spareConsumer()
     let recordBytes = max(1, Int(bounds.totals.bytes / max(1, bounds.end)))
-    var (batches, bytes, since) = ([RecordBatch](), 0, time.monotonic)
+    var batches = [RecordBatch]()
+    var bytes = 0
+    var since = time.monotonic
     do {
       while cursor.machine.end < end && bytes < Self.readBytes {
         try Task.checkCancellation()
@@ -174,7 +179,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
       await consumer.close()
       throw error
     }
-    (cursor.consumer, cursor.used) = (consumer, time.monotonic)
+    cursor.consumer = consumer
+    cursor.used = time.monotonic
     cursors.append(cursor)
     if !exchange(&isExpiring, with: true) { loop.spawn { await self.expireCursors(on: loop) } }
     if cursors.count > Self.cursorsMaximum { await cursors.removeFirst().consumer?.close() }
@@ -224,7 +230,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
     async throws -> (kafka: Int64, offset: Int64)
   {
     try await Self.started().run { [self] () async throws -> (kafka: Int64, offset: Int64) in
-      let (key, kafka) = (Key(topicID: bounds.topicID, index: id.index), try kafka())
+      let key = Key(topicID: bounds.topicID, index: id.index)
+      let kafka = try kafka()
       var search = StampSearch(bounds, isEarly: isEarly)
       for probe in probes[key] ?? [] { search.take(probe) }
       if search.next == nil { return search.place }
@@ -255,7 +262,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
         let limits = log.remoteRetention(of: partition)
       else { continue }
       do {
-        let (time, excess) = (limits.time ?? Int64.min, bounds.totals.bytes - Int64(limits.bytes ?? Int.max))
+        let time = limits.time ?? Int64.min
+        let excess = bounds.totals.bytes - Int64(limits.bytes ?? Int.max)
         let first = try await search(id, bounds) {
           $0.offset < limits.needed && ($0.totals.retentionTime < time || $0.totals.bytes <= excess)
         }.offset

@@ -58,7 +58,8 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   private var host: PeerHost?
   private var authorized = AuthorizedPeers()
   private var tasks: [Task<Void, Never>] = []
-  private var (isStopping, hasRestarted) = (false, false)
+  private var isStopping = false
+  private var hasRestarted = false
 
   private(set) var known: Leadership
   private var election: KafkaElection
@@ -97,17 +98,24 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     currentAt: Timestamp?, logger: Logger = .disabled, registry: MetricRegistry = MetricRegistry(),
     restart: @escaping @Sendable (String) -> Void
   ) throws {
-    (self.configuration, self.advertised, self.log, self.kafka) = (configuration, advertised, log, kafka)
-    (self.logger, self.restart, timing, known) = (
-      logger, restart, configuration.timing, configuration.leadership
-    )
+    self.configuration = configuration
+    self.advertised = advertised
+    self.log = log
+    self.kafka = kafka
+    self.logger = logger
+    self.restart = restart
+    timing = configuration.timing
+    known = configuration.leadership
     id = PeerID(configuration.key.publicKey)
     records = log.remote as? KafkaRecords ?? KafkaRecords(kafka.configuration)
     var loops = EventLoopGroup.Configuration(loops: 1)
-    (loops.name, loops.poolThreads, loops.time) = ("replication", 2, configuration.time)
+    loops.name = "replication"
+    loops.poolThreads = 2
+    loops.time = configuration.time
     group = try EventLoopGroup(loops)
     loop = group.next()
-    (barrierRequested, lastCurrent) = (AsyncCondition(loop), LockedValue(currentAt))
+    barrierRequested = AsyncCondition(loop)
+    lastCurrent = LockedValue(currentAt)
     election = KafkaElection(own: id, timeout: configuration.timing.electionTimeout, now: loop.time.monotonic)
     published = PublishedStatus(ReplicationStatus(role: .follower, leadership: configuration.leadership))
     var handlers = configuration.handlers
@@ -192,7 +200,8 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
       logger.info(
         "leader elected",
         ["node": .string(value.roster.name(of: value.leader.node)), "epoch": .int(Int(value.epoch))])
-      (lastResponse, electionFailure) = (nil, nil)
+      lastResponse = nil
+      electionFailure = nil
       barrierPoll?.cancel()
     }
     publish()
@@ -202,7 +211,8 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     authorized.update(peers, to: known.roster, now: loop.time.wall)
     var new = status
     if known.epoch != new.leadership.epoch { new.elections += 1 }
-    (new.leadership, new.hasCaughtUp) = (known, hasCaughtUp)
+    new.leadership = known
+    new.hasCaughtUp = hasCaughtUp
     new.connected = peers.connectedPeers.filter { known.roster[$0] != nil }
     if hasWon { new.role = term == nil ? .elected : .leader }
     new.activeLeader = term != nil ? id : isCurrent ? respondingLeader : nil
@@ -275,7 +285,8 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
         let target = KafkaFollower.Target(log, currentAt: currentAt)
         let started = try KafkaFollower(kafka, into: target, time: loop.time, logger: logger)
         if hasWon { started.beginLeading() }
-        (follower, catchUpEnd) = (started, nil)
+        follower = started
+        catchUpEnd = nil
         try await withCleanup({ try await advance(started) }, cleanup: { await started.close() })
       } catch let error as KafkaFollower.NeedsReopening {
         return stepDown(error.description)
@@ -290,7 +301,8 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
 
   private func advance(_ follower: KafkaFollower) async throws {
     while !Task.isCancelled {
-      let (heartbeats, copiedEnd) = (follower.heartbeats, follower.copiedEnd)
+      let heartbeats = follower.heartbeats
+      let copiedEnd = follower.copiedEnd
       await copying.lock()
       do {
         defer { copying.unlock() }
@@ -357,7 +369,9 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     let leader = known.leader.node
     guard leader != id, !hasWon else { return nil }
     var request = Poll()
-    (request.isBarrier, request.isCurrent, request.lag) = (isBarrier, isCurrent, follower?.lag ?? 0)
+    request.isBarrier = isBarrier
+    request.isCurrent = isCurrent
+    request.lag = follower?.lag ?? 0
     request.replica = (log.replica?.replica ?? .zero).field
     let timeout = isBarrier ? timing.blockage : timing.electionTimeout
     return await peers.send(request, to: leader, within: timeout)?.end
@@ -475,7 +489,8 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
       await writer.close()
       return stepDown("\(error)")
     }
-    (self.term, hasCaughtUp) = (term, true)
+    self.term = term
+    hasCaughtUp = true
     failBarriers()
     logger.info("leading", ["epoch": .int(Int(epoch))])
     observe(installation.leadership)
@@ -622,14 +637,16 @@ extension KafkaReplicator {
     else { throw ReplicationError("it was removed from the cluster") }
     for topic in log.topicsWithList {
       for partition in topic.partitions {
-        let (own, kafka) = (partition.progress, bounds[partition.id])
+        let own = partition.progress
+        let kafka = bounds[partition.id]
         guard kafka?.topicID == topic.id, kafka?.end == own.end, own.highWatermark == own.end else {
           throw ReplicationError("its \(partition.id) does not end where that of the Kafka cluster does")
         }
       }
     }
     var value = installation.leadership
-    (value.epoch, value.version) = (value.epoch + 1, value.version + 1)
+    value.epoch = value.epoch + 1
+    value.version = value.version + 1
     value.leader = Leadership.Member(replica: replica.replica, node: id)
     value.inSync = [value.leader]
     value.roster.nodes[index].address = advertised

@@ -44,10 +44,14 @@ final class KafkaTerm: @unchecked Sendable {
   private var deleted: [PartitionID: Int64] = [:]
   /// The topics that were missing from Kafka's last listing, and the topics that were missing from the last
   /// two listings.
-  private var (unlisted, lost): (Set<String>, Set<String>) = ([], [])
+  private var unlisted: Set<String> = []
+  private var lost: Set<String> = []
 
   init(_ installation: Installation, _ writer: KafkaWriter, log: EventLog, of replicator: KafkaReplicator) {
-    (self.installation, self.writer, self.log, self.replicator) = (installation, writer, log, replicator)
+    self.installation = installation
+    self.writer = writer
+    self.log = log
+    self.replicator = replicator
     changed = AsyncCondition(replicator.loop)
     // A former leader may have stored a deletion of records, and not sent it.
     noteProgress(of: log.partitions.map(\.id))
@@ -143,7 +147,8 @@ final class KafkaTerm: @unchecked Sendable {
   }
 
   private func sendRecords() async {
-    var (heartbeat, nextBarrier) = (now, now)
+    var heartbeat = now
+    var nextBarrier = now
     defer { end() }
     while !Task.isCancelled && !isOver {
       let due = barriers.isEmpty ? heartbeat : nextBarrier
@@ -170,7 +175,8 @@ final class KafkaTerm: @unchecked Sendable {
 
   /// Commits the pending records in one transaction. Returns false if there was nothing to commit.
   private func send(isForced: Bool) async throws -> Bool {
-    var (sent, isNeeded): ([Partition], Bool) = ([], isForced)
+    var sent: [Partition] = []
+    var isNeeded: Bool = isForced
     try await writer.commit { transaction in
       replicator.drainInbox()
       isPending = []
@@ -222,12 +228,15 @@ final class KafkaTerm: @unchecked Sendable {
   }
 
   private func repeating(_ name: String, _ interval: Duration, _ work: () async throws -> Void) async {
-    var (backoff, pause, lastCause) = (Backoff(.seconds(1), upTo: .seconds(30)), interval, "")
+    var backoff = Backoff(.seconds(1), upTo: .seconds(30))
+    var pause = interval
+    var lastCause = ""
     repeat {
       do {
         if !isOver { try await work() }
         backoff.reset()
-        (pause, lastCause) = (interval, "")
+        pause = interval
+        lastCause = ""
       } catch {
         pause = backoff.next()
         if !isOver && !Task.isCancelled && exchange(&lastCause, with: "\(error)") != "\(error)" {
@@ -280,9 +289,11 @@ final class KafkaTerm: @unchecked Sendable {
   /// Updates the in-sync set, the addresses and the invitations. On Kafka, the in-sync set only lists the
   /// nodes that could take over at once, and no commit waits for them.
   private func updateNodes() async throws {
-    let (connected, timeout) = (replicator.peers.connectedPeers, replicator.timing.blockage)
+    let connected = replicator.peers.connectedPeers
+    let timeout = replicator.timing.blockage
     followers = followers.filter { connected.contains($0) && now.since($1.time) < timeout }
-    let (announced, wall) = (replicator.takeAnnouncements(), replicator.loop.time.wall)
+    let announced = replicator.takeAnnouncements()
+    let wall = replicator.loop.time.wall
     try await changeLeadership(along: announced.keys.map { .announcement($0, nil) }) { leadership in
       leadership.inSync =
         [leadership.leader]
@@ -327,7 +338,8 @@ final class KafkaTerm: @unchecked Sendable {
   private func findLostTopics() async throws {
     let names = Set(writer.bounds.keys.filter { existing($0) != nil }.map { writer.kafka.name(of: $0.topic) })
     let missing = names.subtracting(try await writer.kafka.administrator.topics().keys)
-    (unlisted, lost) = (missing, missing.intersection(unlisted))
+    lost = missing.intersection(unlisted)
+    unlisted = missing
   }
 
   /// Lets Kafka follow the log's retention, and empties the topics that the log has deleted.

@@ -113,7 +113,8 @@ package struct KafkaTransfer {
   }
 
   private func copy(_ partition: Partition, _ progress: Progress) async throws -> Int64 {
-    let (id, end) = (partition.id, partition.progress.end)
+    let id = partition.id
+    let end = partition.progress.end
     let from = writer.bounds[id]?.end ?? 0
     var isDone = false
     while !isDone {
@@ -184,7 +185,8 @@ private struct CommittedRecords {
   private var waiting: [StoredRecord] = []
 
   init(of partition: Partition, from first: Int64) throws {
-    (self.partition, self.first) = (partition, first)
+    self.partition = partition
+    self.first = first
     subscription = try partition.subscription(from: LogOffset(first))
   }
 
@@ -207,11 +209,17 @@ extension KafkaFollower {
     async throws
   {
     let time = SystemTime()
-    var (last, total, since) = (lag, lag, time.monotonic)
+    var last = lag
+    var total = lag
+    var since = time.monotonic
     while try await !isDone() {
       try Task.checkCancellation()
       try await advance()
-      if lag != last { (last, total, since) = (lag, max(total, lag), time.monotonic) }
+      if lag != last {
+        last = lag
+        total = max(total, lag)
+        since = time.monotonic
+      }
       if total > 0 { progress("copying the log", total - last, total) }
       guard time.monotonic.since(since) < patience else {
         throw ReplicationError(obstacle ?? "the Kafka cluster does not send the records of the log")
@@ -239,11 +247,13 @@ extension KafkaLog {
     _ partition: PartitionID, _ offsets: Range<Int64>, with consumer: KafkaConsumer,
     _ body: (StoredRecord) async throws -> Bool
   ) async throws {
-    let (time, topic) = (SystemTime(), name(of: partition.topic))
+    let time = SystemTime()
+    let topic = name(of: partition.topic)
     try await consumer.assign([
       KafkaPosition(topic: topic, partition: partition.index, offset: offsets.lowerBound)
     ])
-    var (since, failure) = (time.monotonic, "it sends none")
+    var since = time.monotonic
+    var failure = "it sends none"
     while time.monotonic.since(since) < Self.transactionTimeout {
       try Task.checkCancellation()
       for event in try await consumer.poll(maximum: 1024, within: .milliseconds(100)) {

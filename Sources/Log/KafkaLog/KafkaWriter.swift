@@ -51,7 +51,8 @@ final class KafkaWriter: @unchecked Sendable {
   private let isLeader: Bool
   private var plainProducer: KafkaProducer?
   /// The shared partitions that a candidate has fenced, and the writer's `end` after fencing them.
-  private var (fenced, fencedEnd): (Set<PartitionID>, Int64) = ([], 0)
+  private var fenced: Set<PartitionID> = []
+  private var fencedEnd: Int64 = 0
   private let time: any TimeSource
   private let mutex = AsyncMutex()
   private var cursors: [PartitionID: FollowerCursor] = [:]
@@ -60,7 +61,9 @@ final class KafkaWriter: @unchecked Sendable {
   init(fencing kafka: KafkaLog, partition: PartitionID? = nil, time: any TimeSource = SystemTime())
     async throws
   {
-    (self.kafka, self.time, isLeader) = (kafka, time, partition == nil)
+    self.kafka = kafka
+    self.time = time
+    isLeader = partition == nil
     producer = try await kafka.fence(partition)
   }
 
@@ -93,7 +96,8 @@ final class KafkaWriter: @unchecked Sendable {
   }
 
   func close() async {
-    (cursors, readBack) = ([:], { _ in })
+    cursors = [:]
+    readBack = { _ in }
     await producer.close()
     await plainProducer?.close()
   }
@@ -167,7 +171,10 @@ final class KafkaWriter: @unchecked Sendable {
       indices[partition] = messages.count..<messages.count + records.count
       messages += records.map { KafkaMessage(topic: topic, partition: partition.index, record: $0) }
     }
-    let (kafka, ranges, changed, changes) = (kafka, indices, transaction.bounds, transaction.changes)
+    let kafka = kafka
+    let ranges = indices
+    let changed = transaction.bounds
+    let changes = transaction.changes
     @Sendable func delivered(at offsets: [Int64]) throws -> [PartitionID: PartitionBounds?] {
       var result = changed
       for (partition, range) in ranges {
@@ -215,9 +222,11 @@ final class KafkaWriter: @unchecked Sendable {
       cursor = FollowerCursor(partition, at: before.end, purgedEnd: partition.progress.purgedEnd)
       cursors[partition.id] = cursor
     }
-    var (export, bytes) = (PartitionExport(before, of: partition.id), 0)
+    var export = PartitionExport(before, of: partition.id)
+    var bytes = 0
     if var update = try await cursor?.next() {
-      let (epochs, now) = (partition.progress.epochs, time.wall.milliseconds)
+      let epochs = partition.progress.epochs
+      let now = time.wall.milliseconds
       while !update.batches.isEmpty {
         let header = try RecordBatchHeader(parsing: update.batches.readable)
         try export.add(
@@ -232,7 +241,8 @@ final class KafkaWriter: @unchecked Sendable {
     var after = export.bounds
     after.deletedBefore = max(after.deletedBefore, partition.progress.deletedBefore)
     if after != before {
-      (transaction.bounds[partition.id], transaction.records[partition.id]) = (after, export.records)
+      transaction.bounds[partition.id] = after
+      transaction.records[partition.id] = export.records
       transaction.bytes += bytes
     }
     return cursor?.isAtEnd ?? true
@@ -262,7 +272,8 @@ final class KafkaWriter: @unchecked Sendable {
     try await kafka.fenceWriters(of: missing.filter { bounds[$0] != nil })
     var added: [PartitionID: PartitionBounds] = [:]
     for partition in missing {
-      let (end, local) = (try await kafka.extent(of: partition).end, start(partition))
+      let end = try await kafka.extent(of: partition).end
+      let local = start(partition)
       added[partition] = PartitionBounds(
         topicID: id, first: local?.first ?? 0, end: local?.first ?? 0, kafkaFirst: end, kafkaEnd: end,
         purgedEnd: local?.purgedEnd ?? 0)

@@ -36,7 +36,9 @@ final class SharedWriters: @unchecked Sendable {
   private var isClosed = false
 
   init(_ kafka: KafkaLog, log: EventLog, of replicator: KafkaReplicator) {
-    (self.kafka, self.log, self.replicator) = (kafka, log, replicator)
+    self.kafka = kafka
+    self.log = log
+    self.replicator = replicator
   }
 
   var isBusy: Bool { slots.values.contains { $0.users > 0 } }
@@ -67,7 +69,8 @@ final class SharedWriters: @unchecked Sendable {
   func append(_ records: [Record], to partition: Partition, at expected: LogOffset?) async throws(LogError)
     -> LogOffset
   {
-    let (id, now) = (partition.id, replicator.loop.time.wall.milliseconds)
+    let id = partition.id
+    let now = replicator.loop.time.wall.milliseconds
     // A caller that is behind must not take the partition from its writer.
     if let expected, expected < partition.extent().end {
       throw .conflict(id, expectedNext: expected, next: partition.extent().end)
@@ -95,7 +98,8 @@ final class SharedWriters: @unchecked Sendable {
       slot.startsSegment = true
       bounds.deletedBefore = max(bounds.deletedBefore, partition.progress.deletedBefore)
       if let first, first.offset > bounds.first {
-        (bounds.first, bounds.kafkaFirst) = (first.offset, first.kafka)
+        bounds.first = first.offset
+        bounds.kafkaFirst = first.kafka
       }
       return []
     }
@@ -109,7 +113,8 @@ final class SharedWriters: @unchecked Sendable {
     async throws(LogError) -> PartitionBounds
   {
     if isClosed { throw .notLeader }
-    let (slot, done) = (slots[partition.id] ?? Slot(), AsyncCondition(replicator.loop))
+    let slot = slots[partition.id] ?? Slot()
+    let done = AsyncCondition(replicator.loop)
     let outcome = LockedValue<Result<PartitionBounds, LogError>>(
       .failure(.remote("the Kafka cluster has not confirmed a change of \(partition.id)")))
     slots[partition.id] = slot
@@ -140,7 +145,8 @@ final class SharedWriters: @unchecked Sendable {
     if isOutdated(slot, of: id) || expected != nil && expected?.value != slot.writer?.bounds[id]?.end {
       await slot.close()
     }
-    var (sentAt, cause): (Int64?, any Error) = (nil, CancellationError())
+    var sentAt: Int64? = nil
+    var cause: any Error = CancellationError()
     for _ in 0..<Self.attemptsMaximum where !Task.isCancelled {
       let (writer, before): (KafkaWriter, PartitionBounds)
       do { (writer, before) = try await self.writer(of: partition, slot) } catch {
@@ -183,7 +189,9 @@ final class SharedWriters: @unchecked Sendable {
       else { throw LogError.notLeader }
       writer.bounds = [id: bounds]
       writer.readBack = { [self] end in _ = try await awaitCopy(to: end) }
-      (slot.writer, slot.epoch, slot.startsSegment) = (writer, replicator.status.leadership.epoch, true)
+      slot.writer = writer
+      slot.epoch = replicator.status.leadership.epoch
+      slot.startsSegment = true
       replicator.logger.info("writing a shared partition", ["partition": .describing(id)])
       return (writer, bounds)
     } catch {
@@ -217,7 +225,8 @@ final class SharedWriters: @unchecked Sendable {
   ///
   /// - Parameter fences: true to end the transactions that hold the reader up. Writers that are alive take over again.
   func awaitCopy(to end: Int64, fences: Bool = false) async throws -> KafkaFollower {
-    let (loop, condition) = (replicator.loop, AsyncCondition(replicator.loop))
+    let loop = replicator.loop
+    let condition = AsyncCondition(replicator.loop)
     var stall = loop.deadline(in: Self.stallMaximum)
     defer { copyWaiters.removeAll { $0 === condition } }
     while true {

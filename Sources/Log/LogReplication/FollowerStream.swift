@@ -36,7 +36,8 @@ extension PeerReplicator {
         let doubts = try await self.enter(known.epoch, on: connection, log)
         self.logger.info("following leader", ["node": .string(name), "epoch": .int(Int(known.epoch))])
         let stream = FollowerStream(connection, log: log, doubts: doubts, of: self)
-        (self.stream, self.followingFailure) = (stream, nil)
+        self.stream = stream
+        self.followingFailure = nil
         defer { self.stream = nil }
         try await stream.run()
       }
@@ -102,7 +103,8 @@ extension Partition {
   func truncate(beforeBatchAt offset: Int64) async throws {
     guard offset < progress.end else { return }
     var options = BatchReader.Options()
-    (options.isolation, options.controlBatches) = (.written, true)
+    options.isolation = .written
+    options.controlBatches = true
     var reader = try subscription(from: LogOffset(offset), options: options)
     guard try await reader.nextIfAny()?.header.baseOffset ?? offset >= offset else {
       throw ReplicationError.malformed("offset for a truncation")
@@ -133,8 +135,12 @@ final class FollowerStream: @unchecked Sendable {
   private var lastRead: UInt64 = 0
 
   init(_ connection: PeerStream, log: EventLog, doubts: Int, of replicator: PeerReplicator) {
-    (self.connection, self.log, self.doubts, self.replicator) = (connection, log, doubts, replicator)
-    (outboxChanged, lastAppend) = (AsyncCondition(connection.loop), replicator.now)
+    self.connection = connection
+    self.log = log
+    self.doubts = doubts
+    self.replicator = replicator
+    outboxChanged = AsyncCondition(connection.loop)
+    lastAppend = replicator.now
   }
 
   var activeLeader: PeerID? {
@@ -207,7 +213,8 @@ final class FollowerStream: @unchecked Sendable {
         else { return nil }
         return (partition, epochs)
       })
-    var (keys, updates) = ([PartitionKey](), [(Partition, PartitionUpdate)]())
+    var keys = [PartitionKey]()
+    var updates = [(Partition, PartitionUpdate)]()
     for part in parts where part.partition != .topicList {
       // The leader may not have applied a deletion yet.
       guard let partition = log.partition(part.partition) else { continue }
@@ -261,7 +268,8 @@ final class FollowerStream: @unchecked Sendable {
       }
       var message = AcknowledgeMessage()
       if outbox.isEmpty { message.isKeepalive = true } else { message = outbox.removeFirst() }
-      (message.read, sentRead) = (lastRead, lastRead)
+      message.read = lastRead
+      sentRead = lastRead
       try await connection.send(message)
     }
   }

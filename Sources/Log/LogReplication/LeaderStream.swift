@@ -55,8 +55,12 @@ final class LeaderStream: @unchecked Sendable {
     starts: [PartitionKey: (start: StreamStart, purgedEnd: Int64)],
     in term: LeaderTerm
   ) {
-    (self.connection, self.term, node, replica) = (connection, term, member.node, member.replica)
-    (changed, lastAcknowledgement) = (AsyncCondition(connection.loop), term.now)
+    self.connection = connection
+    self.term = term
+    node = member.node
+    replica = member.replica
+    changed = AsyncCondition(connection.loop)
+    lastAcknowledgement = term.now
     for (key, partition) in term.partitions {
       if let (start, purgedEnd) = starts[key] { begin(key, of: partition, start, purgedEnd: purgedEnd) }
       noteProgress(of: key)
@@ -120,14 +124,16 @@ final class LeaderStream: @unchecked Sendable {
   }
 
   func requestCampaign() {
-    (asksToCampaign, isUrgent) = (true, true)
+    asksToCampaign = true
+    isUrgent = true
     wake()
   }
 
   // MARK: Sending
 
   private func sendAppends() async throws {
-    var (heartbeat, release) = (term.now, term.now)
+    var heartbeat = term.now
+    var release = term.now
     while true {
       try Task.checkCancellation()
       guard term.now.since(lastAcknowledgement) < Self.idleMaximum else {
@@ -139,7 +145,8 @@ final class LeaderStream: @unchecked Sendable {
           until: hasWindow ? min(heartbeat, pendingDue) : term.now.advanced(by: .seconds(1)))
         continue
       }
-      let (sentBefore, wasDue) = (sentBarrier, isUrgent || term.now >= heartbeat)
+      let sentBefore = sentBarrier
+      let wasDue = isUrgent || term.now >= heartbeat
       let (append, ends, isComplete) = try await nextAppend()
       if append.updates.isEmpty && append.read == 0 && append.barrier == sentBefore && !wasDue
         && !append.campaign
@@ -192,28 +199,38 @@ final class LeaderStream: @unchecked Sendable {
     term.replicator.drainInbox()
     // The barrier and the role are noted first, so that the offsets that follow are at least as new.
     var append = AppendMessage()
-    (append.barrier, sentBarrier) = (term.state.barrier, term.state.barrier)
-    (append.campaign, asksToCampaign, isUrgent) = (asksToCampaign, false, false)
-    let (isActive, passedBarrier) = (term.log.acceptsAppends, term.passedBarrier)
+    append.barrier = term.state.barrier
+    sentBarrier = term.state.barrier
+    append.campaign = asksToCampaign
+    asksToCampaign = false
+    isUrgent = false
+    let isActive = term.log.acceptsAppends
+    let passedBarrier = term.passedBarrier
     if term.now >= nextRetry {
       nextRetry = term.now.advanced(by: term.replicator.timing.retry)
       for key in exchange(&unreadable, with: []) { noteProgress(of: key) }
     }
     let keys = exchange(&pending, with: []).filter { $0 != .topicList }
-    (isPending, pendingDue) = ([], .never)
+    isPending = []
+    pendingDue = .never
     let listEnd = term.log.topicList.progress.highWatermark
-    var (bytes, ends, isComplete) = (0, [PartitionKey: Int64](), true)
-    var (served, rolls) = ([PartitionKey](), [UUID: Int]())
+    var bytes = 0
+    var ends = [PartitionKey: Int64]()
+    var isComplete = true
+    var served = [PartitionKey]()
+    var rolls = [UUID: Int]()
     let isCounted = term.state.counted.contains(replica)
     for key in [.topicList] + keys {
       guard let partition = term.partitions[key] else { continue }
-      let (progress, position) = (partition.progress, cursors[key]?.position ?? -1)
+      let progress = partition.progress
+      let position = cursors[key]?.position ?? -1
       // Commits wait for all syncs of a message, so a topic with many new segments leaves uncommitted records
       // to the next message.
       let isDeferred =
         isCounted && position >= progress.highWatermark
         && rolls[key.topic, default: 0] >= Self.rollsOfTopicMaximum
-      let (end, hasTurn) = (progress.end, bytes < ReplicationProtocol.appendBytes && !isDeferred)
+      let end = progress.end
+      let hasTurn = bytes < ReplicationProtocol.appendBytes && !isDeferred
       // The follower must know a topic before it gets its records.
       let isListed = key == .topicList || cursors[.topicList]?.position ?? 0 >= listEnd
       if !isListed && unreadable.contains(.topicList) { unreadable.insert(key) }
@@ -233,7 +250,8 @@ final class LeaderStream: @unchecked Sendable {
     }
     for key in served { noteProgress(of: key) }
     isComplete = isComplete && unreadable.isEmpty
-    (append.isCurrent, append.isPartial) = (isComplete && isActive, !term.leftOut.isEmpty)
+    append.isCurrent = isComplete && isActive
+    append.isPartial = !term.leftOut.isEmpty
     while isComplete, let read = reads.first, read.barrier <= passedBarrier {
       append.read = reads.removeFirst().number
     }
@@ -254,9 +272,8 @@ final class LeaderStream: @unchecked Sendable {
         guard withBatches else { return nil }
         let reset = try await partition.resetForFollower()
         resets.remove(key)
-        (part.reset, cursors[key]) = (
-          reset, FollowerCursor(partition, at: reset.start, purgedEnd: reset.purgedEnd)
-        )
+        part.reset = reset
+        cursors[key] = FollowerCursor(partition, at: reset.start, purgedEnd: reset.purgedEnd)
       }
       guard let update = try await cursors[key]?.next(withBatches: withBatches) else {
         return part.reset == nil ? nil : part

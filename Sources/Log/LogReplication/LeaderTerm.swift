@@ -34,8 +34,12 @@ final class LeaderTerm: @unchecked Sendable {
   private let committed: AsyncCondition
 
   init(_ state: LeaderState, log: EventLog, of replicator: PeerReplicator) {
-    (self.state, self.log, self.replicator, doubts) = (state, log, replicator, log.doubts)
-    (requested, committed) = (AsyncCondition(replicator.loop), AsyncCondition(replicator.loop))
+    self.state = state
+    self.log = log
+    self.replicator = replicator
+    doubts = log.doubts
+    requested = AsyncCondition(replicator.loop)
+    committed = AsyncCondition(replicator.loop)
     firstMembers = state.counted
     listPartitions()
   }
@@ -230,7 +234,8 @@ final class LeaderTerm: @unchecked Sendable {
   }
 
   private func watchClock() async {
-    var (step, since) = (log.writerStep, now)
+    var step = log.writerStep
+    var since = now
     // Discard the syncs that this node made as a follower, so that they do not count towards the leader's
     // pace.
     _ = log.takeSyncs()
@@ -239,7 +244,8 @@ final class LeaderTerm: @unchecked Sendable {
       state.pace.note(syncs.count, writesOf: replicator.id, taking: syncs.time)
       update()
       if case let present = log.writerStep, present == nil || present != step {
-        (step, since) = (present, now)
+        step = present
+        since = now
       }
       if state.leadership.inSync.count > 1 && now.since(since) >= replicator.timing.diskStall {
         stepDown("a write to \(log.path) does not return")

@@ -84,14 +84,21 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
     logger: Logger = .disabled,
     registry: MetricRegistry = MetricRegistry(), restart: @escaping @Sendable (String) -> Void
   ) throws {
-    (self.configuration, self.log, self.store) = (configuration, log, store)
-    (self.logger, self.restart) = (logger, restart)
+    self.configuration = configuration
+    self.log = log
+    self.store = store
+    self.logger = logger
+    self.restart = restart
     id = PeerID(configuration.key.publicKey)
     var loops = EventLoopGroup.Configuration(loops: 1)
-    (loops.name, loops.poolThreads, loops.time) = ("replication", 2, configuration.time)
+    loops.name = "replication"
+    loops.poolThreads = 2
+    loops.time = configuration.time
     group = try EventLoopGroup(loops)
     loop = group.next()
-    (electionDue, leaderChanged, hinted) = (AsyncCondition(loop), AsyncCondition(loop), AsyncCondition(loop))
+    electionDue = AsyncCondition(loop)
+    leaderChanged = AsyncCondition(loop)
+    hinted = AsyncCondition(loop)
     election = Election(
       own: Leadership.Member(replica: log?.replica?.replica ?? .zero, node: id),
       known: configuration.leadership,
@@ -251,7 +258,8 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
     defer { rosterChanges.unlock() }
     try await loop.run { [self] in
       guard let term else { throw LogError.notLeader }
-      var (roster, changed) = (term.state.roster, term.state.leadership)
+      var roster = term.state.roster
+      var changed = term.state.leadership
       try change(&roster)
       changed.roster = roster
       if let defect = term.log.defect(accepting: changed.canLead) {
@@ -373,7 +381,10 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
         _ = await probe(asCandidate: false)
       }
       updatePeers()
-      publish { ($0.followers, $0.slow) = (term?.followers ?? [], term?.state.pace.slow ?? []) }
+      publish {
+        $0.followers = term?.followers ?? []
+        $0.slow = term?.state.pace.slow ?? []
+      }
     } while await tick(timing.poll)
   }
 
@@ -651,7 +662,8 @@ extension PeerReplicator {
 
   private func probeMessage(withHighWatermarks: Bool) -> ProbeMessage {
     var message = ProbeMessage()
-    (message.cluster, message.leadership) = (configuration.cluster.field, election.known.message)
+    message.cluster = configuration.cluster.field
+    message.leadership = election.known.message
     message.hasLeader =
       !isStopping && (hasWon || stream.map { now.since($0.lastAppend) < timing.electionTimeout / 2 } == true)
     if withHighWatermarks, let log {
@@ -725,7 +737,8 @@ extension PeerReplicator {
       || term?.streams[member.replica].map({ $0.node != member.node }) == true
       || leadership.inSync.contains(where: { $0.replica == member.replica && $0 != member })
     {
-      (response.refusal, response.needsNewID) = ("this node's log is a copy of another node's", true)
+      response.refusal = "this node's log is a copy of another node's"
+      response.needsNewID = true
     } else if term?.streams[member.replica] != nil {
       response.refusal = "its former stream to this node has not ended yet"
     }
@@ -758,7 +771,8 @@ extension PeerReplicator {
     on connection: PeerStream, response: inout StartMessage
   ) -> LeaderStream? {
     drainInbox()
-    let (leadership, states) = (term.state.leadership, reported.filter { term.leftOut[$0.key] == nil })
+    let leadership = term.state.leadership
+    let states = reported.filter { term.leftOut[$0.key] == nil }
     let contradicting = states.filter { key, state in
       !state.isStopped && term.partitions[key].map { state.relation(to: $0.progress) } == .contradicts
     }
@@ -772,11 +786,13 @@ extension PeerReplicator {
       response.refusal = reason
       return nil
     }
-    var (ends, truncations) = ([PartitionKey: Int64](), [PartitionKey: Int64]())
+    var ends = [PartitionKey: Int64]()
+    var truncations = [PartitionKey: Int64]()
     var starts: [PartitionKey: (start: StreamStart, purgedEnd: Int64)] = [:]
     for (key, state) in states {
       let start = StreamStart(follower: state, leader: term.partitions[key]?.progress)
-      (starts[key], ends[key]) = ((start, state.purgedEnd), 0)
+      starts[key] = (start, state.purgedEnd)
+      ends[key] = 0
       guard case .at(let offset) = start else { continue }
       if term.partitions[key] != nil { ends[key] = offset }
       if offset < state.end && !state.isStopped { truncations[key] = offset }
@@ -786,7 +802,8 @@ extension PeerReplicator {
     if term.log.acceptsAppends { ends.merge(term.partitions.mapValues { _ in 0 }) { listed, _ in listed } }
     switch term.state.admit(member, start: ends, now: now) {
     case .accepted:
-      (response.epoch, response.truncations) = (leadership.epoch, truncations.positions)
+      response.epoch = leadership.epoch
+      response.truncations = truncations.positions
       if term.state.isActive && leadership.inSync.contains(member) { term.state.renewVersion() }
       let stream = LeaderStream(connection, to: member, starts: starts, in: term)
       stream.leftOutEnds = reported.filter { states[$0.key] == nil }.mapValues(\.end)
@@ -807,7 +824,8 @@ extension PeerReplicator {
 extension PeerReplicator {
   public func sources(of partition: Partition) -> [CopySource] {
     guard let key = log?.key(of: partition) else { return [] }
-    let (status, leader) = (status, status.leadership.leader.node)
+    let status = status
+    let leader = status.leadership.leader.node
     let nodes = status.leadership.roster.dataNodes.map(\.id).filter(status.connected.contains)
     return (nodes.filter { $0 == leader } + nodes.filter { $0 != leader }).map { node in
       { @Sendable range in try await self.loop.run { try await self.fetch(range, of: key, from: node) } }
@@ -861,10 +879,8 @@ extension PeerReplicator {
     let own = try await partition.copy(of: last)
     let other = try await fetch(last, of: key, from: leader)
     if own.batches.isEmpty || other.batches.isEmpty { return }
-    var (mine, theirs) = (
-      try RecordBatchHeader(parsing: own.batches.readable),
-      try RecordBatchHeader(parsing: other.batches.readable)
-    )
+    var mine = try RecordBatchHeader(parsing: own.batches.readable)
+    var theirs = try RecordBatchHeader(parsing: other.batches.readable)
     mine.leaderEpoch = theirs.leaderEpoch
     guard mine == theirs, other.progress.lastEpoch > partition.progress.lastEpoch else { return }
     logger.warning("outdated leader epochs replaced", ["partition": .describing(partition.id)])
@@ -939,14 +955,16 @@ extension PeerReplicator {
       }
       if copy.batches.isEmpty { break }
       var update = PartitionUpdate()
-      (update.batches, update.segmentBase, update.highWatermark) = (
-        copy.batches, copy.segmentBase, tail.highWatermark
-      )
-      (update.epochs, update.gaps) = (other.epochs, copy.gaps == .none ? nil : copy.gaps)
+      update.batches = copy.batches
+      update.segmentBase = copy.segmentBase
+      update.highWatermark = tail.highWatermark
+      update.epochs = other.epochs
+      update.gaps = copy.gaps == .none ? nil : copy.gaps
       _ = try await partition.append(update)
     }
     var update = PartitionUpdate()
-    (update.highWatermark, update.deletedBefore) = (tail.highWatermark, tail.deletedBefore)
+    update.highWatermark = tail.highWatermark
+    update.deletedBefore = tail.deletedBefore
     let end = try await partition.append(update)
     comparison?.exhausted(node, tail.partition, at: end)
   }

@@ -22,7 +22,9 @@ public struct ReplicationStatus: Hashable, Sendable {
     public let lag: Int64
 
     package init(node: PeerID, replica: UUID, lag: Int64) {
-      (self.node, self.replica, self.lag) = (node, replica, lag)
+      self.node = node
+      self.replica = replica
+      self.lag = lag
     }
   }
 

@@ -24,7 +24,8 @@ public final class SoloReplicator: Replicator {
       leadership: Leadership(
         founder: Leadership.Member(replica: .zero, node: id), generation: .zero,
         roster: Roster(name: name, nodes: [node])))
-    (status.activeLeader, status.hasCaughtUp) = (id, true)
+    status.activeLeader = id
+    status.hasCaughtUp = true
     self.status = status
   }
 }
@@ -99,7 +100,10 @@ public struct ReplicatorConfiguration: Sendable {
   public var handlers: [String: PeerHost.Handler] = [:]
 
   public init(key: Ed25519.PrivateKey, cluster: UUID, leadership: Leadership, address: SocketAddress) {
-    (self.key, self.cluster, self.leadership, self.address) = (key, cluster, leadership, address)
+    self.key = key
+    self.cluster = cluster
+    self.leadership = leadership
+    self.address = address
   }
 }
 

@@ -253,7 +253,8 @@ struct DeclaredOption<Group: Sendable>: Sendable {
   }
 
   func lifted<Outer>(through field: FieldPath<Outer, Group>) -> DeclaredOption<Outer> {
-    let (assign, setFlag) = (assign, setFlag)
+    let assign = assign
+    let setFlag = setFlag
     return DeclaredOption<Outer>(
       description: description,
       assign: { text, outer throws(ValueFormatError) in try assign(text, &outer[keyPath: field]) },

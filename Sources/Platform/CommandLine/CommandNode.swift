@@ -51,7 +51,9 @@ public struct CommandNode: Sendable {
     CommandNode(about: about, children: []) {
       var declaration = ArgumentDeclaration<C>()
       C.declare(&declaration)
-      let (options, positionals, rules) = (declaration.options, declaration.positionals, declaration.rules)
+      let options = declaration.options
+      let positionals = declaration.positionals
+      let rules = declaration.rules
       return Arguments(options: options.map(\.description), positionals: positionals.map(\.description)) {
         parsed, environment throws(CommandLineError) in
         try parsed.command(C(), options, positionals, rules, environment)

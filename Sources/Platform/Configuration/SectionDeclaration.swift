@@ -267,7 +267,8 @@ struct DeclaredKey<Section: Sendable>: Sendable {
   func lifted<Outer>(
     through path: FieldPath<Outer, Section>, prefix: String
   ) -> DeclaredKey<Outer> {
-    let (assign, render) = (assign, render)
+    let assign = assign
+    let render = render
     return DeclaredKey<Outer>(
       description: description.prefixed(prefix),
       assign: { node, key, outer, context in assign(node, key, &outer[keyPath: path], &context) },

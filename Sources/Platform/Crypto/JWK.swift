@@ -256,7 +256,8 @@ extension JWK.Material {
     case .x25519(let key):
       return [("kty", "OKP"), ("crv", "X25519"), ("x", Self.text(key.encoded))]
     case .p256(let key):
-      let (x, y) = (key.x, key.y)
+      let x = key.x
+      let y = key.y
       return [
         ("kty", "EC"), ("crv", "P-256"), ("x", Self.text(x)), ("y", Self.text(y)),
       ]

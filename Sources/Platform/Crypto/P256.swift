@@ -190,7 +190,8 @@ extension P256 {
     public var der: ByteBuffer { ByteBuffer(derBytes) }
 
     var derBytes: [UInt8] {
-      let (integerTag, sequenceTag): (UInt8, UInt8) = (0x02, 0x30)
+      let integerTag: UInt8 = 0x02
+      let sequenceTag: UInt8 = 0x30
       var contents: [UInt8] = []
       contents.reserveCapacity(70)
       for start in [0, 32] {

@@ -52,7 +52,12 @@ public final class EtcdClient: Sendable {
   }
 
   /// Replaces the certificates. No further request uses a connection that was made with the former ones.
-  public func setTLS(_ tls: TLSClientContext?) { state.withLock { ($0.tls, $0.channels) = (tls, [:]) } }
+  public func setTLS(_ tls: TLSClientContext?) {
+    state.withLock {
+      $0.tls = tls
+      $0.channels = [:]
+    }
+  }
 
   // MARK: Keys
 
@@ -91,12 +96,15 @@ public final class EtcdClient: Sendable {
       comparison.target = .version
       comparison.operand = .version(0)
     }
-    var (write, read) = (WireTxnRequest.Operation(), WireTxnRequest.Operation())
+    var write = WireTxnRequest.Operation()
+    var read = WireTxnRequest.Operation()
     write.put.key = key
     write.put.value = ByteBuffer(new)
     read.range.key = key
     var request = WireTxnRequest()
-    (request.comparisons, request.success, request.failure) = ([comparison], [write], [read])
+    request.comparisons = [comparison]
+    request.success = [write]
+    request.failure = [read]
     let response = try await change(WireKVService.Methods.txn, request, timeout: timeout)
     return response.succeeded ? .swapped : .differs(current: response.outcomes.first?.range.value)
   }

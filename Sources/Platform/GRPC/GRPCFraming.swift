@@ -159,7 +159,8 @@ public enum GRPCCompression: String, CaseIterable, Sendable {
     }
     do throws(HTTPError) {
       let decoder = try ContentDecoder(coding, bytesMaximum: bytesMaximum)
-      var (input, output) = (frame.bytes, ByteBuffer())
+      var input = frame.bytes
+      var output = ByteBuffer()
       while try decoder.decode(&input, into: &output) {}
       try decoder.finish()
       return output

@@ -30,7 +30,10 @@ public enum ByteRangeSelection: Hashable, Sendable {
       self = .whole
       return
     }
-    var (parts, total, isEmptySuffix, members) = ([Range<Int64>](), Int64(0), false, 0)
+    var parts = [Range<Int64>]()
+    var total = Int64(0)
+    var isEmptySuffix = false
+    var members = 0
     repeat {
       scanner.skipBlanks()
       if scanner.isAtEnd || scanner.next == UInt8(ascii: ",") { continue }

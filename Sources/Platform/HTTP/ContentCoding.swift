@@ -161,7 +161,8 @@ public final class ContentDecoder {
         }
         isComplete = false
       }
-      var (result, used) = (Z_OK, 0)
+      var result = Z_OK
+      var used = 0
       let capacity = outputCapacity(left)
       let written = output.withWritableBytes(minimum: min(capacity, 4 << 10)) { target in
         let size = min(target.count, capacity)
@@ -206,7 +207,9 @@ public final class ContentDecoder {
         if input.isEmpty { return false }
         if !Self.startsFrame(input[0]) { throw Self.malformed }
       }
-      var (result, used, size) = (0, 0, 0)
+      var result = 0
+      var used = 0
+      var size = 0
       let capacity = outputCapacity(left)
       let written = output.withWritableBytes(minimum: min(capacity, 4 << 10)) { target in
         size = min(target.count, capacity)
@@ -356,7 +359,8 @@ public final class ContentEncoder {
       case .more: ZSTD_e_continue
       case .end: ZSTD_e_end
       }
-    var (position, left) = (0, 1)
+    var position = 0
+    var left = 1
     while true {
       output.withWritableBytes(minimum: 4 << 10) { target in
         piece.withReadableBytes { source in

@@ -60,7 +60,8 @@ public enum HTTPByte {
   {
     guard left.count == right.count else { return false }
     for index in 0..<left.count {
-      let (a, b) = (left[index], right[index])
+      let a = left[index]
+      let b = right[index]
       if a != b && lowercased(a) != lowercased(b) { return false }
     }
     return true
@@ -75,7 +76,8 @@ public enum HTTPByte {
 
   @inlinable
   public static func trimmingBlanks(_ bytes: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
-    var (start, end) = (0, bytes.count)
+    var start = 0
+    var end = bytes.count
     while start < end, isBlank(bytes[start]) { start += 1 }
     while end > start, isBlank(bytes[end - 1]) { end -= 1 }
     return UnsafeRawBufferPointer(rebasing: bytes[start..<end])

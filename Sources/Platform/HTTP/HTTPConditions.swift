@@ -163,10 +163,13 @@ struct EntityTagList {
     scanner.skipBlanks()
     if scanner.take("*") {
       scanner.skipBlanks()
-      (isAny, tags, isWellFormed) = (scanner.isAtEnd, [], scanner.isAtEnd)
+      isAny = scanner.isAtEnd
+      tags = []
+      isWellFormed = scanner.isAtEnd
       return
     }
-    var (tags, isWellFormed) = ([EntityTag](), true)
+    var tags = [EntityTag]()
+    var isWellFormed = true
     repeat {
       scanner.skipBlanks()
       if scanner.isAtEnd || scanner.next == UInt8(ascii: ",") { continue }

@@ -13,7 +13,9 @@ public enum HTTPDate {
     let days = Int((seconds >= 0 ? seconds : seconds - 86_399) / 86_400)
     let second = Int(seconds - Int64(days) * 86_400)
     let date = Timestamp.civil(days: Int64(days))
-    let (year, month, day) = (Int(date.year), Int(date.month), Int(date.day))
+    let year = Int(date.year)
+    let month = Int(date.month)
+    let day = Int(date.day)
     let weekday = ((days + 4) % 7 + 7) % 7
     _ = buffer.withWritableBytes(minimum: bytes) { output in
       func put(_ text: StaticString, _ part: Int, at offset: Int) {

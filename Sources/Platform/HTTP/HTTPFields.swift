@@ -180,7 +180,8 @@ extension HTTPFields {
   }
 
   public mutating func append(_ name: HTTPFieldName, _ value: String) {
-    var (name, value) = (name.text, value)
+    var name = name.text
+    var value = value
     name.withUTF8 { name in
       value.withUTF8 { append(name: UnsafeRawBufferPointer(name), value: UnsafeRawBufferPointer($0)) }
     }

@@ -62,7 +62,8 @@ public enum PercentEncoding {
   private static func decode(
     _ bytes: UnsafeRawBufferPointer, plusIsSpace: Bool, into output: UnsafeMutableBufferPointer<UInt8>
   ) -> Int? {
-    var (index, count) = (0, 0)
+    var index = 0
+    var count = 0
     while index < bytes.count {
       var byte = bytes[index]
       index += 1

@@ -51,7 +51,8 @@ public struct HTTPRequestHead: Sendable {
   package mutating func splitTarget() {
     let extent = targetExtent
     let mark = fields.bytes.withReadableBytes { extent.of($0).firstIndex(of: UInt8(ascii: "?")) }
-    let (start, end) = (Int(extent.start), Int(extent.start) + Int(extent.count))
+    let start = Int(extent.start)
+    let end = Int(extent.start) + Int(extent.count)
     pathExtent = HTTPHeadRange(start, mark.map { start + $0 } ?? end)
     queryExtent = mark.map { HTTPHeadRange(start + $0 + 1, end) }
   }

@@ -143,7 +143,9 @@ public struct MultipartParser: Sendable {
         413, code: "too_many_parts", "the form has more than \(limits.partsMaximum) parts",
         connection: .close)
     }
-    (state, searched, partBytes) = (.head, 0, 0)
+    state = .head
+    searched = 0
+    partBytes = 0
     return false
   }
 

@@ -66,7 +66,8 @@ public struct TrustedProxies: Sendable {
 
   private static func forwarded(_ fields: HTTPFields) -> [Hop] {
     guard let list = fields.list(of: "forwarded") else { return [] }
-    var (scanner, hops) = (FieldScanner(list), [Hop]())
+    var scanner = FieldScanner(list)
+    var hops = [Hop]()
     repeat {
       // The parameter grammar, but without a semicolon before the first.
       var hop = Hop()

@@ -77,7 +77,8 @@ final class ConnectionAttempt: @unchecked Sendable {
   // MARK: Connecting
 
   private func makeTransport() async throws(NetworkError) -> Transport {
-    let (origin, configuration) = (pool.origin, pool.settings.configuration)
+    let origin = pool.origin
+    let configuration = pool.settings.configuration
     // A proxy would connect to addresses that this client cannot check.
     let isDirect =
       origin.scheme == .http || !configuration.usesProxy || configuration.address != nil

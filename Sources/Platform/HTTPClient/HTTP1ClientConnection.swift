@@ -78,7 +78,8 @@ final class HTTP1ClientConnection: @unchecked Sendable {
 
   /// Removes up to `count` bytes of output.
   func takePending(upTo count: Int) -> ContiguousArray<ByteBuffer> {
-    var (taken, left) = (ContiguousArray<ByteBuffer>(), count)
+    var taken = ContiguousArray<ByteBuffer>()
+    var left = count
     var index = 0
     while index < pending.count && left > 0 {
       if pending[index].count <= left {

@@ -24,7 +24,8 @@ final class HTTP1ClientStream: ClientStream, @unchecked Sendable {
 
   deinit {
     if hasReadEnd { return }
-    let (exchange, connection) = (exchange, connection)
+    let exchange = exchange
+    let connection = connection
     // If the event loop has stopped, the connection is closed anyway.
     _ = connection.loop.post { _ in connection.cancel(exchange) }
   }

@@ -32,7 +32,8 @@ package final class HTTP2ClientStream: @unchecked Sendable {
   deinit {
     if isCancelled || (hasFinished && hasReadEnd) { return }
     // No task waits for the response. If the event loop has stopped, the connection is closed anyway.
-    let (stream, connection) = (stream, connection)
+    let stream = stream
+    let connection = connection
     _ = connection.loop.post { _ in
       connection.session.reset(stream, .cancel)
       connection.wakeWriter()

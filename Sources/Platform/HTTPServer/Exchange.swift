@@ -96,7 +96,8 @@ public struct Exchange: ~Copyable {
     let coding = try ContentCoding.ofBody(request.fields)
     if coding == .identity { return try await collect(limit: limit) }
     let decoder = try ContentDecoder(coding, bytesMaximum: limit)
-    var (input, output) = (ByteBuffer(), ByteBuffer())
+    var input = ByteBuffer()
+    var output = ByteBuffer()
     while let piece = try await nextChunk() {
       if input.isEmpty { input = piece } else { input.append(piece) }
       while try decoder.decode(&input, into: &output) {}
@@ -365,7 +366,8 @@ extension Exchange {
     http1.initialize(to: HTTP1ServerStream(connection, context))
     // Only one task uses it at a time: this one or the child that it awaits.
     nonisolated(unsafe) let shared = http1
-    var (nextStep, id) = (NextStep.idle, RequestID?.none)
+    var nextStep = NextStep.idle
+    var id = RequestID?.none
     while case .idle = nextStep {
       if let end = await waitForRequest(http1, isFirst: id == nil) {
         nextStep = end
@@ -437,7 +439,8 @@ extension Exchange {
   private static func waitForRequest(_ http1: UnsafeMutablePointer<HTTP1ServerStream>, isFirst: Bool) async
     -> NextStep?
   {
-    let (context, loop) = (http1.pointee.context, http1.pointee.loop)
+    let context = http1.pointee.context
+    let loop = http1.pointee.loop
     var waited = isFirst ? 0 : min(idleTaskNanoseconds, context.idleNanoseconds)
     do throws(NetworkError) {
       do throws(NetworkError) {
@@ -533,7 +536,8 @@ extension Exchange {
     let context = http1.pointee.context
     var began = http1.pointee.loop.now
     let timeout = min(Self.idleTaskNanoseconds, context.idleNanoseconds)
-    var (deadline, hasBegun) = (began.advanced(nanoseconds: timeout), false)
+    var deadline = began.advanced(nanoseconds: timeout)
+    var hasBegun = false
     while true {
       let preface = prefaceState
       if preface == .complete { return .http2 }

@@ -233,7 +233,8 @@ extension HTTP2Connection {
   private func serve(_ reader: inout TransportReader, _ group: inout DiscardingTaskGroup) async -> ReadEnd {
     let began = loop.now
     lastReceivedAt = began
-    var (idleSince, announcedAt) = (began, began)
+    var idleSince = began
+    var announcedAt = began
     while true {
       process(&reader.input)
       while let event = session.nextEvent() {
@@ -278,7 +279,8 @@ extension HTTP2Connection {
 
   private func process(_ input: inout ByteBuffer) {
     if input.isEmpty { return }
-    (lastReceivedAt, pingSentAt) = (loop.now, nil)
+    lastReceivedAt = loop.now
+    pingSentAt = nil
     let now = loop.now.nanoseconds
     input.withReadableBytes { session.receive($0, now: now) }
     input.clear()

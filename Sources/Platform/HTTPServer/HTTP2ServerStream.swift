@@ -101,7 +101,8 @@ final class HTTP2ServerStream: @unchecked Sendable {
   /// Waits for more of the body. The minimum data rate applies to the time that the server waited, not to the
   /// time that the handler took between two pieces.
   func waitForBody() async throws(HTTPError) {
-    let (context, loop) = (connection.context, connection.loop)
+    let context = connection.context
+    let loop = connection.loop
     let start = loop.now
     let allowed = context.configuration.timeouts.timeout(context.bodyNanoseconds, for: bodyBytesIn)
     let left = allowed > waitedNanoseconds ? allowed - waitedNanoseconds : 0
@@ -192,7 +193,8 @@ extension HTTP2ServerStream {
   func send(_ range: FileRange) async throws(HTTPError) {
     if case .discarded = writing { return }
     if case .left(let count) = writing, range.count > count { throw failResponse(.wroteTooMuch) }
-    var (offset, left) = (range.offset, range.count)
+    var offset = range.offset
+    var left = range.count
     while left > 0 {
       let count = min(left, Self.fileChunkBytes)
       var piece = ByteBuffer(capacity: count)

@@ -102,10 +102,12 @@ public struct CompactJWS: Sendable {
   /// further spellings, because the rest of the text is signed and base64url is decoded strictly.
   public var twin: String? {
     guard let raw = signature, raw.count == 64 else { return nil }
-    var (bytes, borrow) = ((0..<64).map { raw[$0] }, 0)
+    var bytes = (0..<64).map { raw[$0] }
+    var borrow = 0
     for index in (0..<32).reversed() {
       let difference = Int(Self.order[index]) - Int(bytes[32 + index]) + borrow
-      (bytes[32 + index], borrow) = (UInt8(truncatingIfNeeded: difference), difference >> 8)
+      bytes[32 + index] = UInt8(truncatingIfNeeded: difference)
+      borrow = difference >> 8
     }
     return String(validating: signed).map { $0 + "." + Base64.url.encode(ByteBuffer(bytes).readable) }
   }

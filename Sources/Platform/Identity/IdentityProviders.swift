@@ -13,7 +13,10 @@ public struct ProviderUser: Sendable {
   /// The last second since 1970 at which the user's token is valid.
   public let expires: Int64
 
-  public init(subject: String, expires: Int64) { (self.subject, self.expires) = (subject, expires) }
+  public init(subject: String, expires: Int64) {
+    self.subject = subject
+    self.expires = expires
+  }
 
   public static let subjectForm =
     "the URL of an issuer without a final slash, # and the claim sub, as in https://login.example.com#anna"
@@ -39,7 +42,9 @@ public struct OpenIDClient: Sendable {
   public init(_ credentials: String, at issuer: TrustedIssuer) {
     let parts = credentials.split(separator: ":", maxSplits: 1, omittingEmptySubsequences: false).map(
       String.init)
-    (self.issuer, id, secret) = (issuer, parts[0], parts.dropFirst().first)
+    self.issuer = issuer
+    id = parts[0]
+    secret = parts.dropFirst().first
   }
 }
 
@@ -52,7 +57,10 @@ public struct CodeRequest: Codable, Sendable {
   /// - Parameter callback: the URL to which the provider sends the browser back.
   public init(callback: String) {
     func random() -> String { Base64.url.encode(SecureRandom.bytes(count: 32).readable) }
-    (state, nonce, verifier, self.callback) = (random(), random(), random(), callback)
+    state = random()
+    nonce = random()
+    verifier = random()
+    self.callback = callback
   }
 }
 
@@ -71,7 +79,11 @@ public final class IdentityProviders: Sendable {
   public init(
     _ policy: TokenPolicy, keys: IssuerKeyRing, client: HTTPClient, time: any TimeSource, logger: Logger
   ) {
-    (self.policy, self.keys, http, self.time, self.logger) = (policy, keys, client, time, logger)
+    self.policy = policy
+    self.keys = keys
+    http = client
+    self.time = time
+    self.logger = logger
   }
 
   /// The user of a bearer token; nil if the text is not a valid token of a provider.
@@ -138,7 +150,8 @@ public final class IdentityProviders: Sendable {
     let text = (try? JSONValue(parsing: response.readable))?["id_token"]?.string ?? ""
     do throws(AccessTokenError) {
       let token = try AccessToken(parsing: text, algorithms: Self.algorithms)
-      let (nonce, party) = (try token.text(of: "nonce"), try token.text(of: "azp"))
+      let nonce = try token.text(of: "nonce")
+      let party = try token.text(of: "azp")
       guard nonce == request.nonce, party.isEmpty || party == client.id else { throw .invalid }
       return try await verify(token, by: TokenPolicy(issuers: [client.issuer], audiences: [client.id]))
     } catch {

@@ -10,7 +10,10 @@ public struct IssuerKeyDirectory: Sendable {
   let path: FilePath
   let files: AsyncFileSystem
 
-  public init(_ path: FilePath, files: AsyncFileSystem) { (self.path, self.files) = (path, files) }
+  public init(_ path: FilePath, files: AsyncFileSystem) {
+    self.path = path
+    self.files = files
+  }
 
   /// Returns the document of an issuer and the time of its request; nil if there is none.
   func read(

@@ -35,7 +35,9 @@ public struct ProviderEndpoints: Equatable, Sendable {
     guard let keys = url("jwks_uri") else {
       throw .unavailable("the provider's metadata has no jwks_uri that is as secure as \(issuer.url)")
     }
-    (self.keys, authorization, token) = (keys, url("authorization_endpoint"), url("token_endpoint"))
+    self.keys = keys
+    authorization = url("authorization_endpoint")
+    token = url("token_endpoint")
   }
 }
 

@@ -13,7 +13,10 @@ public struct TrustedIssuer: Hashable, Sendable {
     self.keysURL = keysURL ?? "\(self.url)/.well-known/jwks.json"
   }
 
-  public init(discovering url: String) { (self.url, keysURL) = (Self.normalize(url), nil) }
+  public init(discovering url: String) {
+    self.url = Self.normalize(url)
+    keysURL = nil
+  }
 
   /// Removes trailing slashes, which do not distinguish issuers.
   public static func normalize(_ url: String) -> String {

@@ -45,9 +45,8 @@ public struct Image: ~Copyable {
       try Self.loadLibrary()
       let handle = file.withReadableBytes { bytes -> gdImagePtr? in
         // libgd takes a mutable pointer but only reads.
-        let (data, count) = (
-          UnsafeMutableRawPointer(mutating: bytes.baseAddress), Int32(clamping: bytes.count)
-        )
+        let data = UnsafeMutableRawPointer(mutating: bytes.baseAddress)
+        let count = Int32(clamping: bytes.count)
         return switch header.format {
         case .jpeg: Self.gd.gdImageCreateFromJpegPtr(count, data)
         case .png: Self.gd.gdImageCreateFromPngPtr(count, data)
@@ -110,7 +109,8 @@ public struct Image: ~Copyable {
       let old = size
       let turned = try Self.blank(
         orientation.swapsSides ? ImageSize(width: old.height, height: old.width) : old)
-      let (right, bottom) = (old.width - 1, old.height - 1)
+      let right = old.width - 1
+      let bottom = old.height - 1
       for y in 0..<turned.size.height {
         guard let target = turned.handle.pointee.tpixels[y] else { throw .failed("turned") }
         for x in 0..<turned.size.width {

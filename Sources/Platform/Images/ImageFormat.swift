@@ -19,13 +19,16 @@ public struct ImageHeader: Hashable, Sendable {
       size = ImageSize(width: Self.word(file, 16), height: Self.word(file, 20))
     } else if file.starts(with: "GIF8".utf8) {
       guard let parsed = Self.gifSize(file) else { return nil }
-      (format, size) = (.gif, parsed)
+      format = .gif
+      size = parsed
     } else if file.starts(with: "RIFF".utf8), file.count >= 30, file[8...].starts(with: "WEBP".utf8) {
       guard let parsed = Self.webpSize(file) else { return nil }
-      (format, size) = (.webp, parsed)
+      format = .webp
+      size = parsed
     } else if file.starts(with: [0xff, 0xd8]) {
       guard let parsed = Self.jpegSize(file) else { return nil }
-      (format, size) = (.jpeg, parsed)
+      format = .jpeg
+      size = parsed
     } else {
       return nil
     }

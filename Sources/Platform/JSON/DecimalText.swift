@@ -88,7 +88,10 @@ enum DecimalText {
     var exponent = exponent
     @inline(__always) func drop(_ zeros: Int, _ power: UInt64) {
       let (quotient, remainder) = digits.quotientAndRemainder(dividingBy: power)
-      if remainder == 0 { (digits, exponent) = (quotient, exponent + zeros) }
+      if remainder == 0 {
+        digits = quotient
+        exponent = exponent + zeros
+      }
     }
     drop(8, 100_000_000)
     drop(8, 100_000_000)

@@ -555,7 +555,9 @@ extension JSONReader {
       throw failure(wrong == limit ? .unexpectedEnd : .badNumber, at: wrong)
     }
     if end - offset > limits.numberBytesMaximum { throw failure(.numberTooLong) }
-    (textOffset, textCount, textIsDecoded) = (offset, end - offset, false)
+    textOffset = offset
+    textCount = end - offset
+    textIsDecoded = false
     offset = end
     return decimal
   }

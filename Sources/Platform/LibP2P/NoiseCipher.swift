@@ -36,10 +36,12 @@ final class NoiseCipher {
 
   /// Moves all of `plaintext` to `output`, as encrypted messages.
   func encryptAll(_ plaintext: inout ByteBuffer, to output: inout ByteBuffer) throws(PeerError) {
-    let (empty, messages) = (ByteBuffer(), plaintext.count / Self.plaintextBytesMaximum + 1)
+    let empty = ByteBuffer()
+    let messages = plaintext.count / Self.plaintextBytesMaximum + 1
     output.reserve(plaintext.count + messages * (2 + AEADTag.byteCount))
     while !plaintext.isEmpty {
-      let (count, nonce) = (min(plaintext.count, Self.plaintextBytesMaximum), nextNonce())
+      let count = min(plaintext.count, Self.plaintextBytesMaximum)
+      let nonce = nextNonce()
       output.append(bigEndian: UInt16(count + AEADTag.byteCount))
       do {
         var tag: AEADTag?
@@ -62,7 +64,8 @@ final class NoiseCipher {
   func decryptAll(_ input: inout ByteBuffer, to plaintext: inout ByteBuffer) throws(PeerError) {
     let empty = ByteBuffer()
     while var message = input.takeNoiseMessage() {
-      let (count, nonce) = (max(0, message.count - AEADTag.byteCount), nextNonce())
+      let count = max(0, message.count - AEADTag.byteCount)
+      let nonce = nextNonce()
       let content = message.split(count)
       guard let tag = AEADTag(message.readable) else { throw .authenticationFailed }
       do {

@@ -27,7 +27,8 @@ struct NoiseIdentity: Sendable {
       throw .protocolViolation("the payload of its Noise handshake is malformed")
     }
     let peer = try PeerID(encodedKey: message.identityKey)
-    let (signature, signed) = (message.identitySig, signedBytes(staticKey))
+    let signature = message.identitySig
+    let signed = signedBytes(staticKey)
     guard peer.key.isValid(signature.readable, of: signed.readable) else { throw .authenticationFailed }
     return peer
   }

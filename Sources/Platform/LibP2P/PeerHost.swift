@@ -129,7 +129,8 @@ public final class PeerHost: Sendable {
   // MARK: Connections
 
   private func accept(_ socket: consuming Connection) async {
-    let (address, deadline) = (socket.peerAddress, socket.loop.deadline(in: options.handshakeTimeout))
+    let address = socket.peerAddress
+    let deadline = socket.loop.deadline(in: options.handshakeTimeout)
     do {
       try await run(socket, as: .responder, .accepted(from: address?.ip), handshakeDeadline: deadline)
     } catch {

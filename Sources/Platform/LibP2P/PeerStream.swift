@@ -90,7 +90,8 @@ public final class PeerStream: @unchecked Sendable {
 
   /// Sends a message, preceded by its length.
   public func send(_ message: some Message, until deadline: MonotonicInstant = .never) async throws {
-    var (head, rest) = (ByteBuffer(), try message.serializedBytes())
+    var head = ByteBuffer()
+    var rest = try message.serializedBytes()
     head.append(varint: UInt64(rest.count))
     // A small message takes one frame, and a large message is not copied.
     if rest.count <= Self.urgentBytesMaximum { head.append(rest.split(rest.count)) }

@@ -40,7 +40,9 @@ enum Identify {
 extension SocketAddress {
   /// The binary multiaddr `/ip4/…/tcp/…` or `/ip6/…/tcp/…`. Nil for an address that nobody can dial, such as 0.0.0.0.
   var multiaddr: ByteBuffer? {
-    let (ip4, ip6, tcp): (UInt8, UInt8, UInt8) = (0x04, 0x29, 0x06)
+    let ip4: UInt8 = 0x04
+    let ip6: UInt8 = 0x29
+    let tcp: UInt8 = 0x06
     guard let ip, let port, ip != .v4(0), ip != .anyV6 else { return nil }
     var bytes = ByteBuffer()
     switch ip {

@@ -153,7 +153,8 @@ struct YamuxSession {
   }
 
   private mutating func receive(_ header: YamuxHeader, data: ByteBuffer) throws(PeerError) -> Event? {
-    let (id, isNew) = (header.stream, header.flags.contains(.syn))
+    let id = header.stream
+    let isNew = header.flags.contains(.syn)
     if isNew {
       guard id != 0, !isOwn(id), streams[id] == nil else {
         throw .protocolViolation("it has opened a stream with an invalid ID")

@@ -28,13 +28,19 @@ public struct BoundedCache<Key: Hashable, Value> {
     }
     set {
       if !old.isEmpty { old[key] = nil }
-      if newValue != nil && young.count >= generationSize && young[key] == nil { (old, young) = (young, [:]) }
+      if newValue != nil && young.count >= generationSize && young[key] == nil {
+        old = young
+        young = [:]
+      }
       young[key] = newValue
     }
   }
 
   @inlinable
-  public mutating func removeAll() { (old, young) = ([:], [:]) }
+  public mutating func removeAll() {
+    old = [:]
+    young = [:]
+  }
 
   @inlinable
   public mutating func removeAll(where isRemoved: (Key, Value) -> Bool) {

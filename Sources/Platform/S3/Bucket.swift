@@ -167,7 +167,8 @@ extension Bucket {
   ) async throws(ObjectStorageError) -> ByteBuffer {
     precondition(!range.isEmpty && range.lowerBound >= 0, "the range must not be empty")
     var bytes = ByteBuffer()
-    var (tag, attempt) = (tag, 1)
+    var tag = tag
+    var attempt = 1
     while true {
       let response = try await sendRequest(rangeRequest(key, range.dropFirst(bytes.count), of: tag))
       tag = tag ?? response.fields["etag"].map { ObjectETag($0) }

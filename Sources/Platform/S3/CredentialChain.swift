@@ -23,7 +23,8 @@ public final class CredentialChain: Sendable {
   func key(for bucket: Bucket, at time: Timestamp) async throws -> AccessKey? {
     await searching.lock()
     defer { searching.unlock() }
-    let (last, now) = (known.withLock { $0 }, time.seconds)
+    let last = known.withLock { $0 }
+    let now = time.seconds
     let valid = last?.found.flatMap { $0.expiry > now ? $0 : nil }
     if let valid, valid.expiry - now > Self.renewalSeconds { return valid.key }
     if let last, last.found == nil || valid != nil, abs(now - last.at) < Self.retrySeconds {

@@ -81,7 +81,8 @@ public struct ServiceErrorResponse: Hashable, Sendable {
   mutating func read(_ document: XMLElement) {
     // Some services wrap the error element.
     guard let error = document.name == "Error" ? document : document.all("Error").first else { return }
-    (code, message) = (error["Code"], error["Message"])
+    code = error["Code"]
+    message = error["Message"]
     if requestID.isEmpty { requestID = error["RequestId"] }
   }
 

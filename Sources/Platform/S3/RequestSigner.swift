@@ -68,7 +68,8 @@ public struct RequestSigner: Sendable {
   }
 
   private func signingKey(of day: Substring) -> Digest<SHA256> {
-    let (prefix, current) = (ByteBuffer("AWS4"), key.secret)
+    let prefix = ByteBuffer("AWS4")
+    let current = key.secret
     let secret = SecretBytes(count: prefix.count + current.count) { target in
       prefix.withReadableBytes { target.copyBytes(from: $0) }
       current.withUnsafeBytes {

@@ -95,7 +95,8 @@ public struct MessageDecoder: ~Copyable {
       kind = header.opcode == .text ? .text : .binary
       message.clear()
       validator = UTF8Validator()
-      (sentBytes, fragments) = (0, 0)
+      sentBytes = 0
+      fragments = 0
     }
     fragments += 1
     if fragments > limits.fragmentsMaximum { throw .tooManyFragments(maximum: limits.fragmentsMaximum) }
@@ -196,7 +197,8 @@ public struct UTF8Validator: Sendable {
       } else {
         let byte = bytes[index]
         guard byte >= lowest && byte <= highest else { return false }
-        (lowest, highest) = (0x80, 0xbf)
+        lowest = 0x80
+        highest = 0xbf
         missing &-= 1
       }
       index &+= 1
@@ -210,12 +212,20 @@ public struct UTF8Validator: Sendable {
     switch byte {
     case 0x00...0x7f: return true
     case 0xc2...0xdf: missing = 1
-    case 0xe0: (missing, lowest) = (2, 0xa0)
+    case 0xe0:
+      missing = 2
+      lowest = 0xa0
     case 0xe1...0xec, 0xee, 0xef: missing = 2
-    case 0xed: (missing, highest) = (2, 0x9f)
-    case 0xf0: (missing, lowest) = (3, 0x90)
+    case 0xed:
+      missing = 2
+      highest = 0x9f
+    case 0xf0:
+      missing = 3
+      lowest = 0x90
     case 0xf1...0xf3: missing = 3
-    case 0xf4: (missing, highest) = (3, 0x8f)
+    case 0xf4:
+      missing = 3
+      highest = 0x8f
     default: return false
     }
     return true

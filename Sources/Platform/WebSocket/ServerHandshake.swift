@@ -19,7 +19,8 @@ extension Exchange {
   ) async throws(HTTPError) {
     let acceptance: ServerHandshake.Acceptance
     do throws(WebSocketError) {
-      let (method, fields) = (request.method.name, request.fields)
+      let method = request.method.name
+      let fields = request.fields
       acceptance = try handshake.decide(method: method) { fields.values(of: $0) }
     } catch {
       guard case .handshake(let failure) = error else { throw .internalFailure(error) }

@@ -163,7 +163,8 @@ private final class TreeBuilder {
     endText()
     var node = XMLNode(name: name(expanded))
     while refusal == nil, let key = pair[0], let value = pair[1] {
-      let (written, value) = (String(cString: key), String(cString: value))
+      let written = String(cString: key)
+      let value = String(cString: value)
       if CombiningMarks.exceedLimit(in: written) { return refuse("a name has \(CombiningMarks.excess)") }
       if written == "xmlns" || written.hasPrefix("xmlns:") {
         // The declaration of a namespace is not an attribute. Expat reports it only if it does not resolve it.

@@ -24,7 +24,8 @@ enum ProgramLocation {
 
   /// The path from a directory to a file, both absolute and without symbolic links.
   static func relativePath(to file: String, from directory: String) -> String {
-    let (target, base) = (file.split(separator: "/"), directory.split(separator: "/"))
+    let target = file.split(separator: "/")
+    let base = directory.split(separator: "/")
     let shared = zip(target.dropLast(), base).prefix { $0 == $1 }.count
     let steps = Array(repeating: "..", count: base.count - shared) + target.dropFirst(shared).map(String.init)
     // A shell looks up a name without a slash on PATH.

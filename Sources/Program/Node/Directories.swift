@@ -27,8 +27,10 @@ extension Logger {
 extension FileSystem {
   /// The name of an entry that other users can reach and read; nil if there is none.
   fileprivate func exposedEntry(in directory: FilePath) throws(FileError) -> String? {
-    let (othersRead, othersSearch): (UInt32, UInt32) = (0o004, 0o001)
-    var (level, current) = (directory, try status(of: directory))
+    let othersRead: UInt32 = 0o004
+    let othersSearch: UInt32 = 0o001
+    var level = directory
+    var current = try status(of: directory)
     while true {
       if current.mode.rawValue & othersSearch == 0 { return nil }
       level = level / ".."

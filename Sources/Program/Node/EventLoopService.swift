@@ -80,7 +80,8 @@ package struct EventLoopService: Service {
   package func stop(deadline: MonotonicInstant) async { await group.shutdown() }
 
   private static func registerDescriptors(of group: EventLoopGroup, in registry: MetricRegistry) {
-    let (budget, connections) = (group.descriptors, group.clientConnections)
+    let budget = group.descriptors
+    let connections = group.clientConnections
     let shares = ["clients": budget.clients, "admin": budget.admin, "log": budget.log, "other": budget.other]
     registry.gauge(
       "varve_descriptor_budget", help: "Shares of the limit of open files.", labels: ["share"]

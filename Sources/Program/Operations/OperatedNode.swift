@@ -205,7 +205,8 @@ package final class OperatedNode: Sendable {
 extension OperationCall where Host == OperatedNode {
   /// Like `write`, for work that has a thread of its own. It blocks the thread while the client is slow.
   func writeBlocking(_ lines: ByteBuffer) throws {
-    let (failure, sent) = (LockedValue<(any Error)?>(nil), ThreadSemaphore())
+    let failure = LockedValue<(any Error)?>(nil)
+    let sent = ThreadSemaphore()
     node.loop.spawn {
       do { try await write(lines) } catch { failure.withLock { $0 = error } }
       sent.signal()

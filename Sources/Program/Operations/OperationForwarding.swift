@@ -62,7 +62,8 @@ final class OperationForwarding: Sendable {
   private var gate: ConsoleGate? { features.context.provided(ConsoleGate.self).first }
 
   init(_ node: OperatedNode, _ features: Features) {
-    (self.node, self.features) = (node, features)
+    self.node = node
+    self.features = features
     operations = PeerMethod("operation", features.context.calls)
     lines = PeerMethod("operation-lines", features.context.calls)
     operations.serve { [weak self] in try await self?.perform($0, for: $1.peer) }
@@ -135,7 +136,8 @@ final class OperationForwarding: Sendable {
   private func runOnLeader(_ route: OperationRoute, _ request: JSONValue, _ call: Call) async throws
     -> JSONValue?
   {
-    let (message, isRead) = (try await message(route, request, call), route.method == .get)
+    let message = try await message(route, request, call)
+    let isRead = route.method == .get
     streams.withLock { $0[message.stream] = (call, route.kind, LockedValue(ByteBuffer())) }
     defer { streams.withLock { $0[message.stream] = nil } }
     let sent: PeerMethod<ForwardedOperation, ForwardedOperation.Outcome>.Outcome
@@ -195,7 +197,8 @@ final class OperationForwarding: Sendable {
 
   /// Shows the progress of the leader's job in this node's job, and returns its result.
   private func follow(_ started: Job, on leader: PeerID, _ call: Call) async throws -> JSONValue {
-    var (job, shown): (Job, (name: String, step: JobStep)?) = (started, nil)
+    var job: Job = started
+    var shown: (name: String, step: JobStep)? = nil
     var query = try await message(
       NodeOperations.showJob.route, try JSONValue(encoding: NodeOperations.JobQuery(id: job.id, waitMs: 500)),
       call)
@@ -268,7 +271,8 @@ final class OperationForwarding: Sendable {
         hint: "give all nodes the same access.tokens")
     }
     var origin = RequestOrigin(caller, id: message.requestID)
-    (origin.idempotencyKey, origin.position) = (message.idempotencyKey, message.position)
+    origin.idempotencyKey = message.idempotencyKey
+    origin.position = message.position
     origin.trace = message.traceparent.flatMap { TraceParent($0.utf8) }
     let outcome = try await gate.api.perform(operation, try Self.json(message.request), from: origin) {
       let piece = try await exchange(nil)

@@ -57,7 +57,9 @@ struct VolumeEventNode: Sendable {
     guard authoritiesFile == nil || url.scheme == .https else {
       throw CommandFailure(.usage, "-eventNode.caFile needs a URL that begins with https://")
     }
-    (self.url, self.tokenFile, self.authoritiesFile) = (url, tokenFile, authoritiesFile)
+    self.url = url
+    self.tokenFile = tokenFile
+    self.authoritiesFile = authoritiesFile
   }
 
   /// It reads the files, so the attempt after a failure uses their current contents.
@@ -82,11 +84,15 @@ private final class MapOfNode: VolumeMap {
   private let time: any TimeSource
   private let recorded = LockedValue<(state: VolumeReport, at: MonotonicInstant)?>(nil)
 
-  init(_ client: AdminClient, time: any TimeSource) { (self.client, self.time) = (client, time) }
+  init(_ client: AdminClient, time: any TimeSource) {
+    self.client = client
+    self.time = time
+  }
 
   func record(_ report: VolumeReport) async throws -> VolumesDomain.Reply {
     var reply = VolumesDomain.Reply()
-    let (state, now) = (report.withoutStatistics, time.monotonic)
+    let state = report.withoutStatistics
+    let now = time.monotonic
     if let last = recorded.withLock({ $0 }), last.state == state, now.since(last.at) < Self.repetitionInterval
     {
       return reply
@@ -97,7 +103,8 @@ private final class MapOfNode: VolumeMap {
       return try response.decoded(as: VolumeReports.Receipt.self)
     }
     recorded.withLock { $0 = receipt.isPartial ? nil : (state, now) }
-    (reply.events, reply.isPartial) = (receipt.events, receipt.isPartial)
+    reply.events = receipt.events
+    reply.isPartial = receipt.isPartial
     return reply
   }
 }

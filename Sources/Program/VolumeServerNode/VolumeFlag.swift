@@ -9,13 +9,17 @@ package struct VolumeFlag: Sendable {
   package let meaning: String
 
   private init(_ name: String, _ defaultValue: String, _ meaning: String) {
-    (self.name, self.defaultValue, self.meaning, kind) = (name, defaultValue, meaning, .text)
+    self.name = name
+    self.defaultValue = defaultValue
+    self.meaning = meaning
+    kind = .text
   }
 
   private init(_ name: String, is defaultValue: Bool, _ meaning: String) {
-    (self.name, self.defaultValue, self.meaning, kind) = (
-      name, defaultValue ? "true" : "", meaning, .boolean
-    )
+    self.name = name
+    self.defaultValue = defaultValue ? "true" : ""
+    self.meaning = meaning
+    kind = .boolean
   }
 
   /// Flags of SeaweedFS that have an effect.

@@ -21,7 +21,8 @@ final class VolumeMapAPI: Sendable {
   private let open = LockedValue<APIResponder?>(nil)
 
   init(tokenFile: FilePath, _ context: NodeContext) throws {
-    (self.tokenFile, logger) = (tokenFile, context.logger("admin"))
+    self.tokenFile = tokenFile
+    logger = context.logger("admin")
     let node = OperatedNode(NodeConfiguration(), on: context.loops.next())
     closed = APIResponder(
       ofMapIn: node, AdminAPI(for: node, logger: logger), Self.authentication(by: access), logger)

@@ -30,7 +30,8 @@ struct VolumeMapFeature: Feature {
       // The directory is used as a command would use it, for as long as the server runs.
       var configuration = NodeConfiguration()
       configuration.data = directory.string
-      (configuration.runtime.loops, configuration.runtime.blockingThreads) = (1, 2)
+      configuration.runtime.loops = 1
+      configuration.runtime.blockingThreads = 2
       let node = OperatedNode(configuration, on: loop)
       node.localVolumes.withLock { $0 = LocalVolumes(server: server) }
       try await withCleanup(

@@ -30,7 +30,10 @@ final class VolumeMapRecorder: Sendable {
     _ reporter: VolumeChangeReporter, of server: VolumeServer, _ scope: FeatureScope,
     failureState: @escaping @Sendable (_ reason: String) -> HealthState
   ) {
-    (self.reporter, self.server, self.scope, self.failureState) = (reporter, server, scope, failureState)
+    self.reporter = reporter
+    self.server = server
+    self.scope = scope
+    self.failureState = failureState
   }
 
   private var isStopping: Bool { scope.isStopping }

@@ -25,7 +25,9 @@ package struct VolumeNode: Sendable {
   private let api: VolumeMapAPI?
 
   package init(_ options: VolumeOptions, environment: [String: String], files: any FileSystem) throws {
-    (self.options, self.environment, self.files) = (options, environment, files)
+    self.options = options
+    self.environment = environment
+    self.files = files
     for directory in options.locations.map(\.path) + [options.indexDirectory].compactMap(\.self) {
       try RestoreTarget.requireFinished(directory, in: files)
     }
@@ -67,13 +69,12 @@ package struct VolumeNode: Sendable {
     if let ownMap { features.append(ownMap) }
     if let settings = try disks.diskProbe() { features.append(DiskProbeFeature(settings: settings)) }
 
-    let (grpcTLS, httpTLS, peerTLS) = (
-      try security.grpcServer(), try security.httpServer(), try security.httpClient()
-    )
+    let grpcTLS = try security.grpcServer()
+    let httpTLS = try security.httpServer()
+    let peerTLS = try security.httpClient()
     certificates = [grpcTLS, httpTLS].compactMap { $0 }
-    let (peers, scheme) = (
-      VolumeHTTPFeature.client(tls: peerTLS, context), peerTLS == nil ? HTTPScheme.http : .https
-    )
+    let peers = VolumeHTTPFeature.client(tls: peerTLS, context)
+    let scheme = peerTLS == nil ? HTTPScheme.http : .https
     let fetcher = RemoteObjectFetcher(
       on: context.loops, peers: peers, scheme: scheme, allowsAnyEndpoint: options.server.allowsAnyEndpoint,
       metrics: context.metrics)
@@ -97,7 +98,8 @@ package struct VolumeNode: Sendable {
     group.onReload("access") {
       let security = try Self.security(options, environment, files)
       let server = try await features.running(VolumesFeature.self)
-      let (old, new) = (server.access, try Self.access(options, security, context.logger("volume")))
+      let old = server.access
+      let new = try Self.access(options, security, context.logger("volume"))
       // The file may be empty because it is being written.
       if (old.writeKey != nil && new.writeKey == nil) || (old.readKey != nil && new.readKey == nil) {
         context.logger("volume").warning(

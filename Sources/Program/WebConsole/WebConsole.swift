@@ -141,7 +141,10 @@ struct Redirect: Error {
   /// The position of a change that the page must reflect.
   var position: String?
 
-  init(_ link: Link, message: String? = nil) { (self.link, self.message) = (link, message) }
+  init(_ link: Link, message: String? = nil) {
+    self.link = link
+    self.message = message
+  }
 }
 
 extension HTTPRequestHead {

@@ -114,9 +114,14 @@ final class Schema {
   deinit {
     for message in messages.values {
       for field in message.fields { field.oneof = nil }
-      (message.fields, message.oneofs, message.messages) = ([], [], [])
+      message.fields = []
+      message.oneofs = []
+      message.messages = []
     }
-    for file in files.values { (file.messages, file.services) = ([], []) }
+    for file in files.values {
+      file.messages = []
+      file.services = []
+    }
   }
 
   private func declare(

@@ -112,7 +112,8 @@ struct ServiceWriter {
   }
 
   private func writeCall(_ method: ServiceType.Method, to text: inout SourceText) {
-    let (request, response) = (method.request.swiftName, method.response.swiftName)
+    let request = method.request.swiftName
+    let response = method.response.swiftName
     var parameters = ["_ options: GRPC.GRPCCallOptions = .init()"]
     var arguments = ["\(service.swiftName).Methods.\(SwiftNames.escaped(method.name))", "options"]
     if !method.streamsRequests {

@@ -56,9 +56,14 @@ package final class Principals: Sendable {
     _ rules: LogAccess, providers: IdentityProviders?, shared: [SharedPrincipals], log: EventLog,
     tables: FeatureReference<OpenProjections>, _ scope: FeatureScope
   ) {
-    (self.rules, self.providers, self.log, self.tables) = (rules, providers, log, tables)
+    self.rules = rules
+    self.providers = providers
+    self.log = log
+    self.tables = tables
     self.shared = shared
-    (features, logger, health) = (scope.features, scope.logger, scope.health)
+    features = scope.features
+    logger = scope.logger
+    health = scope.health
   }
 
   // MARK: Changes
@@ -105,7 +110,8 @@ package final class Principals: Sendable {
 
   /// The log has reserved space, so it may take an event when the tables cannot.
   private func revokeWithoutTables(_ name: String, by grantor: Grantor) async throws {
-    let (domain, projections) = (try AccessDomain(), try await tables.running())
+    let domain = try AccessDomain()
+    let projections = try await tables.running()
     await mutex.lock()
     defer { mutex.unlock() }
     func append() async throws {
@@ -318,8 +324,10 @@ package final class Principals: Sendable {
   }
 
   private func read() async throws -> Loaded? {
-    let (domain, projections) = (try AccessDomain(), try await tables.running())
-    let (events, partition) = (projections.engine.log.events, PartitionID(domain.topic, 0))
+    let domain = try AccessDomain()
+    let projections = try await tables.running()
+    let events = projections.engine.log.events
+    let partition = PartitionID(domain.topic, 0)
     guard try await events.contains(domain.topic) else { return nil }
     guard canOpenTables else { throw features.notLeader }
     startFollowing()
@@ -365,7 +373,8 @@ package final class Principals: Sendable {
     }
     let loaded: Loaded = (stored, end.next, try service.events(from: end))
     revokedThrough.withLock { $0 = end }
-    (isComplete, outdated) = (true, [])
+    isComplete = true
+    outdated = []
     return loaded
   }
 
@@ -467,7 +476,8 @@ package final class Principals: Sendable {
 
   /// Creates the key of a stopped node, unless it has one.
   package static func createKey(in data: FilePath) throws {
-    let (files, path) = (LocalFileSystem(), data / keyFileName)
+    let files = LocalFileSystem()
+    let path = data / keyFileName
     if try files.exists(path) { return }
     try files.replace(atomically: path, with: keyFile(of: SecureRandom.bytes(count: AccessKey.byteCount)))
   }

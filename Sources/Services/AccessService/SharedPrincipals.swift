@@ -44,7 +44,10 @@ package final class SharedPrincipals: Sendable {
     _ source: Principal.Source, isRead: Bool = true, except ownUser: String? = nil, in table: PrincipalTable,
     _ context: NodeContext
   ) {
-    (self.source, self.isRead, self.ownUser, self.table) = (source, isRead, ownUser, table)
+    self.source = source
+    self.isRead = isRead
+    self.ownUser = ownUser
+    self.table = table
     group = source == .keyFile ? "key-files" : "tokens"
     settings = SharedSettings(group, hasCredentials: true, context)
   }
@@ -124,9 +127,8 @@ package final class SharedPrincipals: Sendable {
   }
 
   package var health: HealthState {
-    let (place, names) = (
-      source == .keyFile ? "key files" : "entries of access.tokens", overruled.withLock { $0 }
-    )
+    let place = source == .keyFile ? "key files" : "entries of access.tokens"
+    let names = overruled.withLock { $0 }
     if let failure = settings.failure {
       return .degraded(reason: "the \(place) cannot be compared with those of the other nodes: \(failure)")
     }

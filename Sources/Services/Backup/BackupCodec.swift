@@ -30,7 +30,8 @@ package struct BackupCodec: Sendable {
       hmac.update(ByteBuffer("key id"))
       id = hmac.finalize().withBytes { ByteBuffer(copying: $0) }.slice(from: 0, count: Self.keyIDBytes)
     }
-    (self.key, keyID) = (key, id)
+    self.key = key
+    keyID = id
   }
 
   /// Each backup has a key of its own, because random nonces are safe for only 2^32 messages under one key.

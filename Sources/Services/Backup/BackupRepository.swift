@@ -17,7 +17,8 @@ package struct BackupObserver: Sendable {
     begin: @escaping @Sendable (String, Int) -> Advance = { _, _ in { _ in } },
     warn: @escaping @Sendable (String) -> Void
   ) {
-    (self.begin, self.warn) = (begin, warn)
+    self.begin = begin
+    self.warn = warn
   }
 }
 
@@ -64,7 +65,8 @@ package struct BackupDamage: Error, CustomStringConvertible {
 
 /// The backups of one node, cluster or volume server. Each is a manifest that lists all its entries, and they share their packs.
 package struct BackupRepository: Sendable {
-  static let (manifestFolder, packFolder) = ("backups", "packs")
+  static let manifestFolder = "backups"
+  static let packFolder = "packs"
   /// A pack ends with the length of its list of entries, and a checksum.
   private static let trailerBytes = 8
   private static let packBytesMaximum = 1 << 30
@@ -81,7 +83,11 @@ package struct BackupRepository: Sendable {
     _ store: any BackupStore, _ codec: BackupCodec, on loop: EventLoop, pool: BlockingPool,
     observer: BackupObserver
   ) {
-    (self.store, self.codec, self.loop, self.pool, self.observer) = (store, codec, loop, pool, observer)
+    self.store = store
+    self.codec = codec
+    self.loop = loop
+    self.pool = pool
+    self.observer = observer
   }
 
   package var location: String { store.location }
@@ -182,7 +188,8 @@ package struct BackupRepository: Sendable {
   // MARK: Entries
 
   private func read(_ piece: Piece, of key: BackupEntry.Key) async throws -> ByteBuffer {
-    let (path, range) = (Self.path(piece.pack), piece.offset..<piece.end)
+    let path = Self.path(piece.pack)
+    let range = piece.offset..<piece.end
     let content: ByteBuffer
     do { content = try await store.read(path, range) } catch {
       let isMissing = (error as? FileError)?.isNotFound ?? (error as? ObjectStorageError)?.isNotFound ?? false
@@ -250,7 +257,8 @@ package struct BackupRepository: Sendable {
   package func verify(_ ids: [BackupID], turn: VerificationTurn? = nil, bytesPerSecond: Int? = nil)
     async throws -> (problems: [String], bytes: Int)
   {
-    var (problems, needed) = ([String](), [PackID: [Piece: BackupEntry.Key]]())
+    var problems = [String]()
+    var needed = [PackID: [Piece: BackupEntry.Key]]()
     for id in ids {
       do {
         let manifest = try await manifest(of: id)
@@ -303,7 +311,8 @@ package struct BackupRepository: Sendable {
     precondition(count > 0, "a backup is kept")
     var older = try await requireBackups()
     let newest = older[older.count - 1]
-    var (needed, kept) = (Set<PackID>(), 0)
+    var needed = Set<PackID>()
+    var kept = 0
     let sizes = try await packs()
     while kept < count, let id = older.popLast() {
       observer.heartbeat()
@@ -358,7 +367,8 @@ package func forEach<Input: Sendable, Output: Sendable>(
 ) async throws {
   try await withThrowingTaskGroup(of: (Int, Result<Output, any Error>).self) { group in
     defer { group.cancelAll() }
-    var (started, loaded) = (0, [Int: Result<Output, any Error>]())
+    var started = 0
+    var loaded = [Int: Result<Output, any Error>]()
     for index in inputs.indices {
       while started < min(inputs.count, index + ahead) {
         group.addTask { [started] in (started, await Result { try await load(inputs[started]) }) }

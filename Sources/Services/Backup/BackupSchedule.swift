@@ -13,7 +13,10 @@ package struct LastBackup: Equatable, Sendable {
   package let location: String
 
   package init(id: BackupID, time: Int64, verified: Int64, location: String) {
-    (self.id, self.time, self.verified, self.location) = (id, time, verified, location)
+    self.id = id
+    self.time = time
+    self.verified = verified
+    self.location = location
   }
 
   package init?(parsing bytes: ByteBuffer) {
@@ -63,7 +66,9 @@ package struct BackupSchedule: Sendable {
   }
 
   package mutating func recordSuccess(_ backup: LastBackup) {
-    (last, failure, needsFullBackup) = (backup, nil, false)
+    last = backup
+    failure = nil
+    needsFullBackup = false
   }
 
   package mutating func recordFailure(_ cause: String, at now: Int64) { failure = (cause, now) }
@@ -99,7 +104,10 @@ package struct VerificationTurn: Sendable {
   private let previous, now: Int64
 
   /// - Parameter previous: the time of the last verified backup, or 0.
-  package init(after previous: Int64, at now: Int64) { (self.previous, self.now) = (previous, now) }
+  package init(after previous: Int64, at now: Int64) {
+    self.previous = previous
+    self.now = now
+  }
 
   package func includes(_ pack: PackID) -> Bool {
     if pack.backup.milliseconds > previous || now <= previous { return true }
@@ -118,7 +126,9 @@ struct Pace {
   private var total = 0
 
   init(perSecond: Int?, time: any TimeSource) {
-    (self.perSecond, self.time, throttle) = (perSecond, time, Throttle(perSecond: perSecond, time: time))
+    self.perSecond = perSecond
+    self.time = time
+    throttle = Throttle(perSecond: perSecond, time: time)
   }
 
   mutating func wait(after bytes: Int, on loop: EventLoop) async throws {

@@ -12,7 +12,10 @@ package struct BackupStamp: Sendable {
   let timeline, epoch: Int32
 
   package init(_ manifest: Manifest) {
-    (id, time, timeline, epoch) = (manifest.id, manifest.time, manifest.timeline, manifest.epoch)
+    id = manifest.id
+    time = manifest.time
+    timeline = manifest.timeline
+    epoch = manifest.epoch
   }
 
   /// False if a restore or a recovery lies between the two, after which the same offsets have other records.

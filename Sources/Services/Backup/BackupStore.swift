@@ -29,7 +29,10 @@ package struct DirectoryStore: BackupStore {
 
   /// - Parameter busy: a directory in which clients wait for syncs.
   package init(_ root: FilePath, beside busy: FilePath? = nil, files: any FileSystem, pool: BlockingPool) {
-    (self.root, self.busy, self.files, self.pool) = (root, busy, files, pool)
+    self.root = root
+    self.busy = busy
+    self.files = files
+    self.pool = pool
   }
 
   package var location: String { root.string }
@@ -118,13 +121,15 @@ package struct BucketStore: BackupStore {
   package let location: String
 
   package init(_ bucket: Bucket, folders: [String]) {
-    (self.bucket, prefix) = (bucket, folders.map { $0 + "/" }.joined())
+    self.bucket = bucket
+    prefix = folders.map { $0 + "/" }.joined()
     location = "s3://" + ([bucket.configuration.address.name] + folders).joined(separator: "/")
   }
 
   package func list(_ folder: String) async throws -> [String: Int] {
     let start = "\(prefix)\(folder)/"
-    var (sizes, next) = ([String: Int](), String?.none)
+    var sizes = [String: Int]()
+    var next = String?.none
     repeat {
       let page = try await bucket.list(prefix: start, from: next)
       for object in page.objects { sizes[String(object.key.dropFirst(start.count))] = object.bytes }

@@ -50,7 +50,8 @@ package final class BackupWriter {
     _ source: Manifest.Source, origins: [String], to repository: BackupRepository, _ options: Options,
     time: any TimeSource, _ body: (BackupWriter) async throws -> Void
   ) async throws -> Manifest {
-    let (backups, packs) = (try await repository.backups(), try await repository.packs())
+    let backups = try await repository.backups()
+    let packs = try await repository.packs()
     if let expected = options.predecessor, !backups.contains(where: { $0 >= expected }) {
       throw CommandFailure(
         .data, "\(repository.location) no longer has the backup \(expected)",
@@ -63,7 +64,9 @@ package final class BackupWriter {
     let now = time.wall.milliseconds
     var manifest = Manifest(
       id: BackupID(milliseconds: max(now, latest + 1)), source: source)
-    (manifest.time, manifest.origins, manifest.erasureStamp) = (now, origins, options.erasureStamp)
+    manifest.time = now
+    manifest.origins = origins
+    manifest.erasureStamp = options.erasureStamp
     let writer = BackupWriter(manifest, after: backups, in: repository, options, time: time)
     do {
       try await writer.loadPredecessor(packs)
@@ -80,7 +83,10 @@ package final class BackupWriter {
     _ manifest: Manifest, after backups: [BackupID], in repository: BackupRepository, _ options: Options,
     time: any TimeSource
   ) {
-    (self.manifest, predecessors, self.repository, self.options) = (manifest, backups, repository, options)
+    self.manifest = manifest
+    predecessors = backups
+    self.repository = repository
+    self.options = options
     pace = Pace(perSecond: options.bytesPerSecond, time: time)
   }
 
@@ -167,7 +173,8 @@ package final class BackupWriter {
   ) async throws {
     var entry = BackupEntry(key: key, version: version, modified: modified)
     // With the same boundaries as before, a file that has grown needs only its new end.
-    var (former, position) = ((known[key]?.last?.pieces ?? []).makeIterator(), 0)
+    var former = (known[key]?.last?.pieces ?? []).makeIterator()
+    var position = 0
     while position < bytes {
       try Task.checkCancellation()
       let old = former.next()

@@ -59,9 +59,8 @@ extension BackupWriter {
   /// Adds the records before the local start as segments. The version of such a segment names its end, so that the next backup
   /// need not read the records again.
   private func addRemoteRecords(of cut: PartitionCut, _ extent: PartitionCut.Extent) async throws {
-    let (offsets, label) = (
-      cut.remoteOffsets, "remote \(manifest.timeline) \(manifest.timelines[extent.topicID] ?? 0) "
-    )
+    let offsets = cut.remoteOffsets
+    let label = "remote \(manifest.timeline) \(manifest.timelines[extent.topicID] ?? 0) "
     var ends: [Int64: Int64] = [:]
     for entry in knownEntries("\(extent.folder)/") where entry.version.hasPrefix(label) {
       if let base = Int64(FilePath(entry.key.name).name) {
@@ -70,7 +69,8 @@ extension BackupWriter {
     }
     var next = offsets.lowerBound
     while next < offsets.upperBound {
-      let (base, key) = (next, BackupEntry.Key(.segment, "\(extent.folder)/\(next)"))
+      let base = next
+      let key = BackupEntry.Key(.segment, "\(extent.folder)/\(next)")
       if let end = ends[base], end > base, end <= offsets.upperBound, reuse(key, version: "\(label)\(end)") {
         next = end
         continue
@@ -121,8 +121,10 @@ package struct LogRestore {
   package var damagedTopics: Set<TopicName> { damaged.withLock { $0 } }
 
   package init(_ source: RestoreSource, into path: FilePath, files: any FileSystem) throws {
-    (self.source, log) = (source, try RestoredLog(creating: path, epoch: source.epoch, files: files))
-    (self.path, self.files) = (path, files)
+    self.source = source
+    log = try RestoredLog(creating: path, epoch: source.epoch, files: files)
+    self.path = path
+    self.files = files
     for manifest in source.manifests {
       let folders = Dictionary(grouping: manifest.entries(of: .segment)) {
         FilePath($0.key.name).parent.string
@@ -182,7 +184,8 @@ package struct LogRestore {
           continue
         }
         let end = timeline.resumption(of: copy.extent.end, in: id.index, from: earlier)
-        (copy.extent.end, copy.segments) = (end, copy.segments.filter { $0.base <= end })
+        copy.extent.end = end
+        copy.segments = copy.segments.filter { $0.base <= end }
         clipped.copies[copy.extent.folder]?[0] = copy
       }
     }
@@ -272,7 +275,8 @@ package struct LogRestore {
   }
 
   private func restore(_ id: PartitionID, of topicID: UUID, _ advance: BackupObserver.Advance) async throws {
-    let (all, warn) = (copies["\(topicID)/\(id.index)"] ?? [], source.repository.observer.warn)
+    let all = copies["\(topicID)/\(id.index)"] ?? []
+    let warn = source.repository.observer.warn
     var used = all
     // Retention has deleted records between the two backups, so the moment lies on one side of them.
     if all.count == 2 && all[1].start > all[0].extent.end { used = [all[1]] }

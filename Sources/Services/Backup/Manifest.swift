@@ -38,7 +38,10 @@ package struct PackID: Hashable, Comparable, Sendable, CustomStringConvertible {
   let backup: BackupID
   let number: Int
 
-  package init(backup: BackupID, number: Int) { (self.backup, self.number) = (backup, number) }
+  package init(backup: BackupID, number: Int) {
+    self.backup = backup
+    self.number = number
+  }
 
   init?(_ name: String) {
     let parts = name.split(separator: "_")
@@ -93,7 +96,10 @@ package struct BackupEntry: Hashable, Sendable {
     /// A relative path without `..`.
     package let name: String
 
-    package init(_ kind: Kind, _ name: String) { (self.kind, self.name) = (kind, name) }
+    package init(_ kind: Kind, _ name: String) {
+      self.kind = kind
+      self.name = name
+    }
 
     package var description: String { "\(kind) \(name)" }
   }
@@ -148,7 +154,11 @@ package struct Manifest: Hashable, Sendable {
   package var partitions: [PartitionCut.Extent] = []
   package var entries: [BackupEntry] = []
 
-  package init(id: BackupID, source: Source) { (self.id, self.source, time) = (id, source, id.milliseconds) }
+  package init(id: BackupID, source: Source) {
+    self.id = id
+    self.source = source
+    time = id.milliseconds
+  }
 
   package func entries(of kind: BackupEntry.Kind) -> [BackupEntry] { entries.filter { $0.key.kind == kind } }
 
@@ -199,13 +209,15 @@ package struct Manifest: Hashable, Sendable {
 
   package init(parsing bytes: ByteBuffer) throws {
     var fields = Fields(rest: bytes)
-    (id, source) = (try fields.backup(), try fields.code())
+    id = try fields.backup()
+    source = try fields.code()
     time = try fields.number(upTo: BackupID.millisecondsMaximum)
     timeline = Int32(try fields.number(upTo: Self.epochMaximum))
     for (id, name) in try fields.list({ (try $0.topicID(), try $0.string()) }) {
       topicNames[id] = try TopicName(allowingInternal: name)
     }
-    (epoch, copiedBytes) = (Int32(try fields.number(upTo: Self.epochMaximum)), Int(try fields.number()))
+    epoch = Int32(try fields.number(upTo: Self.epochMaximum))
+    copiedBytes = Int(try fields.number())
     hasBlobs = try fields.number(upTo: 1) == 1
     origins = try fields.list { try $0.string() }
     diskOwner = try fields.list { try $0.string() }
@@ -281,7 +293,9 @@ private struct Fields {
   }
 
   mutating func partition() throws -> PartitionCut.Extent {
-    let (topic, index, offsets) = (try topicID(), Int(try number()), try range())
+    let topic = try topicID()
+    let index = Int(try number())
+    let offsets = try range()
     return PartitionCut.Extent(
       topicID: topic, index: index, first: offsets.lowerBound.value, end: offsets.upperBound.value,
       gaps: KnownGaps(try list { try $0.range() }))

@@ -45,7 +45,9 @@ package struct RestoreMoment: Sendable {
         .data, "\(BackupID(milliseconds: time).time) is before the first moment that the backups have",
         hint: "check the date; `varve backup list` shows the times of the backups")
     }
-    (cut, table, self.last) = (found, recorded.ending(at: time, now: last.time), last)
+    cut = found
+    table = recorded.ending(at: time, now: last.time)
+    self.last = last
     completeUntil = max(recordedUntil, found.time - 1000)
     for extent in source.manifests[0].partitions where last.topicNames[extent.topicID] == nil {
       let count = Int(end(of: extent.index, in: extent.topicID) - extent.end)

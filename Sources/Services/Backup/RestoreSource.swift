@@ -27,7 +27,8 @@ package struct RestoreSource: Sendable {
   {
     let all = try await repository.requireBackups()
     let newest = all[all.count - 1]
-    let (now, warn) = (SystemTime().wall.milliseconds, repository.observer.warn)
+    let now = SystemTime().wall.milliseconds
+    let warn = repository.observer.warn
     var chosen = (earlier: BackupID?.none, later: backup ?? newest)
     var stamps: [BackupStamp] = []
     if let moment, backup == nil {
@@ -51,7 +52,9 @@ package struct RestoreSource: Sendable {
     // It is counted from the newest backup, so that a later restore gets a higher one whichever backup it takes.
     let latest = stamps.last ?? BackupStamp(last)
     epoch = latest.epoch(restoredAt: now) + max(0, last.epoch - latest.epoch)
-    (self.repository, self.manifests, self.acceptsLoss) = (repository, manifests, acceptsLoss)
+    self.repository = repository
+    self.manifests = manifests
+    self.acceptsLoss = acceptsLoss
     if let moment { self.moment = try await RestoreMoment(at: moment, in: self) }
   }
 

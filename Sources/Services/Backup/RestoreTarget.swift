@@ -18,9 +18,8 @@ package struct RestoreTarget {
 
   /// - Parameter spared: paths that stay where they are, although they may be inside the directories.
   package init(_ directories: [FilePath], sparing spared: [FilePath] = []) {
-    (self.directories, self.spared) = (
-      directories, (directories + spared).flatMap { [$0, Self.resolved($0)] }
-    )
+    self.directories = directories
+    self.spared = (directories + spared).flatMap { [$0, Self.resolved($0)] }
   }
 
   private static func resolved(_ path: FilePath) -> FilePath {

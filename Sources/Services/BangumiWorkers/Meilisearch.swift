@@ -38,9 +38,8 @@ public struct Meilisearch: Sendable {
       let request = try HTTPClientRequest(
         method, url + path, fields: fields, body: body.map { .bytes($0) } ?? .none)
       let response = try await client.execute(request)
-      (status, bytes) = (
-        Int(response.status.code), try await response.collect(limit: Self.responseBytesMaximum)
-      )
+      status = Int(response.status.code)
+      bytes = try await response.collect(limit: Self.responseBytesMaximum)
     } catch {
       throw WorkerError.unavailable("the search engine: \(error)")
     }

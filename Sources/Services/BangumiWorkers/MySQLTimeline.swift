@@ -122,7 +122,8 @@ public struct MySQLTimeline: Sendable {
     switch change {
     case .none: break
     case .insert(let entry):
-      let (related, memo) = (connection.literal(entry.related), connection.literal(entry.memo))
+      let related = connection.literal(entry.related)
+      let memo = connection.literal(entry.memo)
       try await connection.execute(
         """
         INSERT INTO chii_timeline (tml_uid, tml_cat, tml_type, tml_related, tml_memo, tml_img, tml_batch, tml_source,

@@ -17,9 +17,13 @@ struct PasswordHistory {
     let rows = batch.filter { $0.table == MemberEffect.table }
     guard rows.contains(where: { $0.operation == .read }), let start = rows.first?.offset else { return [] }
     // A consumer that has failed reads again from its stored position.
-    if start < end { (passwords, end) = ([:], 0) }
+    if start < end {
+      passwords = [:]
+      end = 0
+    }
     // If the search fails halfway, the next one begins again.
-    let (changes, unread) = (changes, exchange(&end, with: .max)..<start)
+    let changes = changes
+    let unread = exchange(&end, with: .max)..<start
     try await changes.read(unread, ofTable: MemberEffect.table) { change in
       // A malformed row became a dead letter when it was new.
       if let row = try? RowChange(change) { _ = record(row) }

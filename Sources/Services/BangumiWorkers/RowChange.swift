@@ -49,7 +49,10 @@ extension RowChange {
     guard case .object(let members)? = key?["payload"] ?? key,
       let id = members.members.lazy.compactMap({ $0.value.number?.int64 }).first
     else { throw DeadLetter(message, cause: "the key is not a JSON object with a number") }
-    (self.table, self.operation, self.id, self.record) = (table, operation, id, message)
+    self.table = table
+    self.operation = operation
+    self.id = id
+    self.record = message
     if Self.comparedTables.contains(table) {
       before = Self.row(payload["before"])
       after = Self.row(payload["after"])
@@ -71,7 +74,10 @@ extension RowChange {
   /// Nil for a table without a numeric key.
   init?(_ change: CapturedChange) throws {
     let (before, after): ([ColumnValue]?, [ColumnValue]?)
-    do { (before, after) = (try change.before(), try change.after()) } catch {
+    do {
+      before = try change.before()
+      after = try change.after()
+    } catch {
       let cause = "the row at offset \(change.position.offset) is malformed: \(error)"
       throw DeadLetter(Record(value: try change.event.serializedBytes()), cause: cause)
     }

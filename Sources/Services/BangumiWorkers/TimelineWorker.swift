@@ -77,7 +77,8 @@ public final class TimelineWorker: BangumiWorker {
   public func stop() { consumer.stop() }
 
   private func process(_ records: [ConsumedRecord]) async throws {
-    var (messages, malformed): ([TimelineMessage], [DeadLetter]) = ([], [])
+    var messages: [TimelineMessage] = []
+    var malformed: [DeadLetter] = []
     for record in records {
       do {
         messages.append(try Self.message(record))

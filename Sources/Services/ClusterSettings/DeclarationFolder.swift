@@ -38,8 +38,11 @@ package final class DeclarationFolder: Sendable {
   package init(
     at path: FilePath?, mustExist: Bool, _ shared: SharedSettings, _ scope: FeatureScope
   ) {
-    (self.path, self.mustExist, self.shared) = (path, mustExist, shared)
-    (pool, logger) = (scope.loops.pool, scope.context.logger("projections"))
+    self.path = path
+    self.mustExist = mustExist
+    self.shared = shared
+    pool = scope.loops.pool
+    logger = scope.context.logger("projections")
     checks = scope.context.checks
   }
 

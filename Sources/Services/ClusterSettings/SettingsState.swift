@@ -10,7 +10,10 @@ package struct SettingsReport: Codable, Equatable, Sendable {
   /// The texts of the values that are digests. The leader needs them to apply a change, and does not store them here.
   var contents: [String: String] = [:]
 
-  package init(node: String, values: [String: String]) { (self.node, self.values) = (node, values) }
+  package init(node: String, values: [String: String]) {
+    self.node = node
+    self.values = values
+  }
 }
 
 /// The settings in force, and the rule by which they change.
@@ -52,7 +55,8 @@ package struct SettingsState: Codable, Equatable, Sendable {
     let asFounder = report.node.isEmpty || !hasBegun ? inForce : reported[""]
     var last = reported[report.node] ?? (report.isJoining ? nil : asFounder) ?? report.values
     for key in Self.keys(of: report, differingFrom: last) where !refused.contains(key) {
-      (last[key], next.inForce[key]) = (report.values[key], report.values[key])
+      last[key] = report.values[key]
+      next.inForce[key] = report.values[key]
       next.proposed = next.proposed.mapValues { $0.filter { $0 != key } }
     }
     next.reported[report.node] = last

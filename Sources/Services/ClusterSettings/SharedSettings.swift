@@ -27,7 +27,10 @@ package final class SharedSettings: Sendable {
     /// True if trying again is of no use.
     let isFinal: Bool
 
-    package init(_ reason: String, isFinal: Bool) { (self.reason, self.isFinal) = (reason, isFinal) }
+    package init(_ reason: String, isFinal: Bool) {
+      self.reason = reason
+      self.isFinal = isFinal
+    }
   }
 
   /// Carries out a change on the leader before the change is stored, and so perhaps twice. Returns the keys that it refuses.
@@ -66,27 +69,39 @@ package final class SharedSettings: Sendable {
   private let logger: Logger
   private let time: any TimeSource
   private let state: LockedValue<State>
-  private let (reporting, deciding) = (AsyncMutex(), AsyncMutex())
+  private let reporting = AsyncMutex()
+  private let deciding = AsyncMutex()
 
   /// - Parameter isJoining: true if the node starts without a copy of the log.
   package init(
     _ group: String, isJoining: Bool = false, isReplaceable: Bool = false, hasCredentials: Bool = false,
     _ context: NodeContext
   ) {
-    (self.group, self.hasCredentials, self.isReplaceable) = (group, hasCredentials, isReplaceable)
+    self.group = group
+    self.hasCredentials = hasCredentials
+    self.isReplaceable = isReplaceable
     method = PeerMethod("settings/\(group)", context.calls)
-    (logger, time) = (context.logger("node"), context.time)
+    logger = context.logger("node")
+    time = context.time
     state = LockedValue(State(isJoining: isJoining))
   }
 
   /// - Parameter node: the peer ID of this node; empty for a single node.
   package func open(in log: EventLog, as node: String, _ scope: FeatureScope) {
-    state.withLock { ($0.log, $0.features, $0.node) = (log, scope.features, node) }
+    state.withLock {
+      $0.log = log
+      $0.features = scope.features
+      $0.node = node
+    }
   }
 
   /// Lets this node decide on reports from its own next report on, until the scope stops.
   package func lead(_ scope: FeatureScope, applying applier: @escaping Applier) {
-    state.withLock { ($0.applier, $0.isJoining, $0.answered) = (applier, false, nil) }
+    state.withLock {
+      $0.applier = applier
+      $0.isJoining = false
+      $0.answered = nil
+    }
     scope.onStop { [method] in await method.close(by: $0) }
   }
 
@@ -148,7 +163,8 @@ package final class SharedSettings: Sendable {
   }
 
   private var members: Set<String> {
-    let (listed, now) = (nodes?.map(\.id.description) ?? [state.withLock { $0.node }], time.monotonic)
+    let listed = nodes?.map(\.id.description) ?? [state.withLock { $0.node }]
+    let now = time.monotonic
     guard isReplaceable else { return Set(listed) }
     return state.withLock { state in
       for node in listed { state.lastListed[node] = now }
@@ -178,7 +194,10 @@ package final class SharedSettings: Sendable {
     let found =
       try latest.map { try CallBody.decode(SettingsState.self, from: $0) }
       ?? (lostEnd == nil ? SettingsState() : .lost)
-    state.withLock { ($0.stored, $0.storedEnd) = (found, end) }
+    state.withLock {
+      $0.stored = found
+      $0.storedEnd = end
+    }
     return (found, end)
   }
 
@@ -198,7 +217,9 @@ package final class SharedSettings: Sendable {
       }
     }
     var report = SettingsReport(node: known.node, values: values)
-    (report.isJoining, report.isPartial, report.contents) = (known.isJoining, isPartial, contents)
+    report.isJoining = known.isJoining
+    report.isPartial = isPartial
+    report.contents = contents
     do {
       let occasion = Occasion(values: values, members: members, end: try await read().end)
       let isDue = occasion != known.answered || !known.response.refusals.values.allSatisfy(\.isFinal)
@@ -212,13 +233,19 @@ package final class SharedSettings: Sendable {
         if known.answered?.values != values { logger.info("settings reported", ["group": .string(group)]) }
       }
       state.withLock { [response] in
-        ($0.answered, $0.response, $0.failure, $0.isJoining) = (occasion, response, nil, false)
+        $0.answered = occasion
+        $0.response = response
+        $0.failure = nil
+        $0.isJoining = false
       }
     } catch let error as CallError where error.kind == .declined {
       // The health of the replication says that there is no leader.
       state.withLock { $0.failure = nil }
     } catch {
-      state.withLock { ($0.answered, $0.failure) = (nil, "\(error)") }
+      state.withLock {
+        $0.answered = nil
+        $0.failure = "\(error)"
+      }
       throw error
     }
   }
@@ -228,7 +255,8 @@ package final class SharedSettings: Sendable {
   private func decide(on report: SettingsReport, _ apply: Applier) async throws -> Response {
     await deciding.lock()
     defer { deciding.unlock() }
-    let (before, members) = (try await read().state, members)
+    let before = try await read().state
+    let members = members
     func outcome(refused: Set<String>) -> SettingsState {
       if hasCredentials { return before.after(credentials: report, members: members) }
       let edited = before.after(report, members: members, refused: refused)

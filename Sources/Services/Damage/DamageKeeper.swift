@@ -26,7 +26,9 @@ package final class DamageKeeper: Sendable {
 
   package init(beside log: EventLog, _ scope: FeatureScope) async {
     store = await DamageStore(at: scope.data / "damage", in: scope.context.fileSystem, logger: scope.logger)
-    (self.log, features, logger) = (log, scope.features, scope.logger)
+    self.log = log
+    features = scope.features
+    logger = scope.logger
     scope.context.provide(self)
     scope.onStop { _ in await self.store.save() }
     guard scope.isServing else { return }

@@ -42,7 +42,10 @@ public struct DamageList: Equatable, Sendable {
     public let since: Int64
     public let faults: Faults
 
-    public init(since: Int64, faults: Faults = [:]) { (self.since, self.faults) = (since, faults) }
+    public init(since: Int64, faults: Faults = [:]) {
+      self.since = since
+      self.faults = faults
+    }
   }
 
   /// The maximum number of entries of each kind. Places whose content is lost are accepted up to twice this
@@ -124,7 +127,8 @@ extension DamageList {
 
   /// Returns the entries of the intact lines, and the number of damaged lines.
   public static func parse(_ bytes: ByteBuffer) -> (list: DamageList, damagedLines: Int) {
-    var (list, damaged) = (DamageList(), 0)
+    var list = DamageList()
+    var damaged = 0
     for line in [UInt8](bytes).split(separator: UInt8(ascii: "\n")) {
       if let (place, entry) = parse(line: String(decoding: line, as: UTF8.self)) {
         list.set(entry, at: place, isLost: true)

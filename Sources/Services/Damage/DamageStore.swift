@@ -16,11 +16,15 @@ public final class DamageStore: Sendable {
   private let saving = AsyncMutex()
 
   /// Creates a list without a file.
-  public init() { (file, logger) = (nil, .disabled) }
+  public init() {
+    file = nil
+    logger = .disabled
+  }
 
   /// Reads the intact entries of a file. The scrubbers rediscover the damage whose entries are lost.
   public init(at path: FilePath, in files: AsyncFileSystem, logger: Logger) async {
-    (file, self.logger) = ((path, files), logger)
+    file = (path, files)
+    self.logger = logger
     let cause: String
     do throws(FileError) {
       let (list, damaged) = DamageList.parse(

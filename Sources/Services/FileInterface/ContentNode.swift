@@ -30,7 +30,10 @@ public struct FileExtent: Sendable {
   public let ticket: ByteBuffer
 
   public init(offset: UInt64, count: Int, node: String, ticket: ByteBuffer) {
-    (self.offset, self.count, self.node, self.ticket) = (offset, count, node, ticket)
+    self.offset = offset
+    self.count = count
+    self.node = node
+    self.ticket = ticket
   }
 }
 
@@ -47,7 +50,11 @@ public struct Deposit: Hashable, Sendable {
   public let count: Int
   private let id: UUID
 
-  public init(on node: String, count: Int) { (self.node, self.count, id) = (node, count, UUID.random()) }
+  public init(on node: String, count: Int) {
+    self.node = node
+    self.count = count
+    id = UUID.random()
+  }
 
   public init(name: ByteBuffer) throws(FileOperationError) {
     let words =
@@ -56,7 +63,9 @@ public struct Deposit: Hashable, Sendable {
     guard words.count == 3, let count = Int(words[1]), 1...Self.bytesMaximum ~= count,
       let id = UUID(String(words[2]))
     else { throw FileOperationError(.invalid, "the name of a deposit is malformed") }
-    (node, self.count, self.id) = (String(words[0]), count, id)
+    node = String(words[0])
+    self.count = count
+    self.id = id
   }
 
   public var name: ByteBuffer { ByteBuffer("\(node) \(count) \(id.text())") }

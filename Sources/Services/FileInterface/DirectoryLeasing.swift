@@ -53,6 +53,9 @@ public struct DirectoryLease: Sendable {
   public var owner: Caller?
 
   public init(of directory: FileAttributes, names: [ByteBuffer]?, block: UInt64, granted: Timestamp) {
-    (self.directory, self.names, self.block, self.granted) = (directory, names, block, granted)
+    self.directory = directory
+    self.names = names
+    self.block = block
+    self.granted = granted
   }
 }

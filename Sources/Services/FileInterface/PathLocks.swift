@@ -43,8 +43,14 @@ public struct PathLock: Sendable {
     token: String, root: Path, isDirectory: Bool, isExclusive: Bool, isDeep: Bool, user: String,
     owner: (any Sendable)? = nil, expiry: MonotonicInstant
   ) {
-    (self.token, self.root, self.user, self.owner, self.expiry) = (token, root, user, owner, expiry)
-    (self.isDirectory, self.isExclusive, self.isDeep) = (isDirectory, isExclusive, isDeep)
+    self.token = token
+    self.root = root
+    self.user = user
+    self.owner = owner
+    self.expiry = expiry
+    self.isDirectory = isDirectory
+    self.isExclusive = isExclusive
+    self.isDeep = isDeep
   }
 }
 
@@ -76,7 +82,8 @@ public struct PathLocks: Sendable {
   /// The locks whose scope includes `path`.
   public func covering(_ path: PathLock.Path, at now: MonotonicInstant) -> [PathLock] {
     if locks.isEmpty { return [] }
-    var (found, ancestor) = (locks[path] ?? [], Array(path.prefix(greatestDepth + 1)))
+    var found = locks[path] ?? []
+    var ancestor = Array(path.prefix(greatestDepth + 1))
     while ancestor.popLast() != nil { found += locks[ancestor]?.filter(\.isDeep) ?? [] }
     return found.filter { $0.expiry > now }
   }

@@ -95,7 +95,8 @@ public struct FileAdministrator: FileAdministration {
     after last: DeletedFile?, maximum: Int
   ) async throws(FileOperationError) -> [DeletedFileSummary] {
     try await service.read(isBrief: false) { queries throws(DatabaseError) in
-      var (files, paths) = ([DeletedFileSummary](), [InodeNumber: String]())
+      var files = [DeletedFileSummary]()
+      var paths = [InodeNumber: String]()
       for file in try await queries.deletedFiles(
         after: last, until: .max, onlyRegular: true, maximum: maximum)
       {
@@ -288,7 +289,8 @@ public struct FileAdministrator: FileAdministration {
     }
     let monitor = RedundancyMonitor(service)
     try await monitor.refresh(isExact: true)
-    let (now, names) = (service.time.wall, try await disks.disksByName())
+    let now = service.time.wall
+    let names = try await disks.disksByName()
     let applied = UInt64(clamping: service.checkpointer.end)
     func named(_ disk: ClusterDisk) -> ClusterDisk {
       var named = disk

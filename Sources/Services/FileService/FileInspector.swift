@@ -14,7 +14,8 @@ public struct FileInspector: Sendable {
 
   public init(_ service: FileService) {
     let monitor = RedundancyMonitor(service)
-    (self.service, rules) = (service, monitor.rules)
+    self.service = service
+    rules = monitor.rules
     diskNames = Dictionary(service.chunks.disks.map { ($0.number, $0.id) }) { first, _ in first }
     let redundancy = monitor.redundancy
     areAllStripesWhole =

@@ -65,7 +65,8 @@ struct FileRestorer: Sendable {
   /// path.
   private func restoreDirectory(_ inode: InodeNumber) async throws(FileOperationError) -> InodeNumber {
     let (top, way) = try await service.read(isBrief: false) { queries throws(DatabaseError) in
-      var (top, way) = (inode, [DeletedName]())
+      var top = inode
+      var way = [DeletedName]()
       while let (name, parent) = try await queries.lastName(of: top),
         let deleted = try await queries.deletedNames(name, in: parent).first(where: { $0.file.inode == top })
       {
@@ -168,7 +169,8 @@ struct FileRestorer: Sendable {
   private func place(
     _ index: Int, of plan: RestorePlan, at entry: PathResolver.Entry, hasDestination: Bool
   ) async throws(FileOperationError) -> InodeNumber {
-    let (step, parent) = (plan.steps[index], plan.steps[plan.steps[index].parent])
+    let step = plan.steps[index]
+    let parent = plan.steps[plan.steps[index].parent]
     // Unless the request names a destination, a file is restored only into a directory that is at least as
     // restrictive as its original directory.
     if entry.directory != step.origin && !(index == plan.target && hasDestination) {
@@ -269,7 +271,10 @@ extension RestoreReport {
   /// The report before the first step.
   fileprivate init(_ plan: RestorePlan, total: Int) {
     self.init()
-    (since, self.total, restoredBefore, older) = (plan.since, total, plan.restoredBefore, plan.older)
+    since = plan.since
+    self.total = total
+    restoredBefore = plan.restoredBefore
+    older = plan.older
     problems = plan.losses.map { step, loss in
       let path = FileName.path(plan.names(of: step), below: "/")
       return switch loss {

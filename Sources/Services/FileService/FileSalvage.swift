@@ -28,7 +28,8 @@ package struct FileSalvage {
 
   package init(from roots: [FilePath], into target: FilePath) throws {
     try Self.requireUsable(target, beside: roots)
-    (disks, self.target) = (SalvagedDisks(roots), target)
+    disks = SalvagedDisks(roots)
+    self.target = target
   }
 
   private static func requireUsable(_ target: FilePath, beside roots: [FilePath]) throws {

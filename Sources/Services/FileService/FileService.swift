@@ -315,7 +315,10 @@ extension FileService {
 
   func beginServing() async throws(FileOperationError) {
     let end = checkpointer.end
-    runStart.withLock { ($0.started, $0.startOffset) = (time.wall, end) }
+    runStart.withLock {
+      $0.started = time.wall
+      $0.startOffset = end
+    }
     let holders = try await read { queries throws(DatabaseError) in try await queries.lockHolders() }
     gracePeriod.begin(awaiting: holders.filter { $0.version != LeaseTable.Holder.version })
     leases.begin(with: holders.filter { $0.version == LeaseTable.Holder.version }, at: time.monotonic)

@@ -36,7 +36,9 @@ package final class ChunkNetwork: Sendable {
 
   package init(_ holder: ChunkHolder, peers: PeerNetwork, on loops: EventLoopGroup, time: any TimeSource) {
     tickets = ChunkTickets(time: time)
-    (self.holder, self.peers, self.loops) = (holder, peers, loops)
+    self.holder = holder
+    self.peers = peers
+    self.loops = loops
   }
 
   package func transport(to node: PeerID) -> any ChunkTransport { Route(network: self, node: node) }
@@ -116,7 +118,8 @@ extension PeerStream {
     -> [ByteBuffer]
   {
     guard count <= maximum else { throw PeerError.messageTooLarge(bytesMaximum: maximum) }
-    var (pieces, missing) = ([ByteBuffer](), count)
+    var pieces = [ByteBuffer]()
+    var missing = count
     while missing > 0 {
       if input.isEmpty, try await receive(until: deadline) == 0 {
         throw PeerError.protocolViolation("a stream ended inside a chunk")

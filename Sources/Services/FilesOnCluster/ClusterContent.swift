@@ -40,7 +40,10 @@ package final class ClusterContent: ContentNode {
   private let writtenBytes: Counter
 
   package init(_ calls: Calls, _ network: ChunkNetwork, _ reads: ClusterReads, _ scope: FeatureScope) {
-    (self.calls, self.network, pool, readBytes) = (calls, network, scope.loops.pool, reads.directBytes)
+    self.calls = calls
+    self.network = network
+    pool = scope.loops.pool
+    readBytes = reads.directBytes
     deposits = DepositTable(of: "\(network.peers.replicator.id)")
     writtenBytes = scope.metrics.counter(
       "varve_files_direct_written_bytes_total",

@@ -41,7 +41,9 @@ package struct ClusterReads: Sendable {
     _ requests: Requests, _ reader: DirectReader, files: FeatureReference<LocalFileOperations>,
     _ scope: FeatureScope
   ) async throws {
-    (self.requests, self.reader, logger) = (requests, reader, scope.logger)
+    self.requests = requests
+    self.reader = reader
+    logger = scope.logger
     directBytes = scope.metrics.counter(
       "varve_files_direct_read_bytes_total",
       help: "Content that the node has served straight from its chunks.")
@@ -81,7 +83,8 @@ package struct ClusterReads: Sendable {
     async throws -> [ReadPart]
   {
     guard request.count <= countMaximum else { throw FileOperationError(.invalid) }
-    let (inode, count) = (InodeNumber(request.inode), Int(request.count))
+    let inode = InodeNumber(request.inode)
+    let count = Int(request.count)
     let handle = try await client.open(inode, [.read, .keepsAccessTime, .reopen], as: .administrator).handle
     func read() async throws -> [ReadPart] {
       if request.isDirect { return try await client.locate(handle, at: request.offset, count: count) }

@@ -54,7 +54,11 @@ package struct FollowerReads: Sendable {
     service: FeatureReference<FileService>, identity: @escaping @Sendable (_ user: String) -> String?,
     _ scope: FeatureScope
   ) async throws {
-    (self.calls, self.namespace, self.content, self.log, self.scope) = (calls, namespace, content, log, scope)
+    self.calls = calls
+    self.namespace = namespace
+    self.content = content
+    self.log = log
+    self.scope = scope
     try await calls.start(scope) { request, _ in
       guard let service = service.started() else { return nil }
       var response = Response()
@@ -196,7 +200,8 @@ private struct FollowerFiles: FileReading {
   private func current(_ stored: FileAttributes) -> FileAttributes {
     guard let file = written.first(where: { $0.inode == stored.inode.rawValue }) else { return stored }
     var attributes = stored
-    (attributes.size, attributes.modified) = (file.size, Timestamp(nanoseconds: file.modifiedNanoseconds))
+    attributes.size = file.size
+    attributes.modified = Timestamp(nanoseconds: file.modifiedNanoseconds)
     return attributes
   }
 

@@ -14,7 +14,8 @@ package final class Holders: Sendable {
   private let epoch = LockedValue<UInt32?>(nil)
 
   package init(_ network: ChunkNetwork, time: any TimeSource) {
-    (self.network, self.time) = (network, time)
+    self.network = network
+    self.time = time
   }
 
   var status: ReplicationStatus { network.peers.replicator.status }

@@ -16,7 +16,8 @@ extension ReplicationStatus {
   ///
   /// - Parameter members: the members of the domain, including removed members.
   package func changes(to members: [ClusterNode], now: Timestamp) -> [TopologyCommand] {
-    let (roster, leader) = (leadership.roster, leadership.leader.node)
+    let roster = leadership.roster
+    let leader = leadership.leader.node
     let gone = departed(among: members)
     let removals = gone.map {
       TopologyCommand.remove($0.id, reason: "it has left the cluster", isForced: true)
@@ -54,7 +55,8 @@ extension ReplicationStatus {
   }
 
   private func departed(among members: [ClusterNode]) -> [ClusterNode] {
-    let (roster, leader) = (leadership.roster, leadership.leader.node)
+    let roster = leadership.roster
+    let leader = leadership.leader.node
     var gone = members.filter { member in
       member.id.isDerived && member.standing != .removed
         && !roster.nodes.contains { $0.id.memberID == member.id }

@@ -321,9 +321,8 @@ final class CaptureSession {
       undo.beginTransaction()
       transaction.gtid = event.gtid
       transaction.start = decoder.eventPosition
-      (transaction.isOpen, transaction.isUncommittedAlter) = (
-        event.beginsTransaction, event.isUncommittedAlter
-      )
+      transaction.isOpen = event.beginsTransaction
+      transaction.isUncommittedAlter = event.isUncommittedAlter
       transaction.commitTime = event.commitTime ?? Int64(decoder.timestamp) * 1_000_000
     case .statement(let statement): try await handle(statement, decoder)
     case .rows(let rows):
@@ -369,7 +368,8 @@ final class CaptureSession {
     if table != 0 { transaction.tables.insert(name) }
     var row = ChangeWriter.Row(
       table: table, offset: decoder.eventPosition.offset, destination: destination(of: table))
-    let (before, skipped) = (transactionRows, max(0, skippedRows - transactionRows))
+    let before = transactionRows
+    let skipped = max(0, skippedRows - transactionRows)
     if skipped > 0 { transaction.isAnnounced = true } else { try announce(decoder) }
     var rows = rows
     var isReadable = true
@@ -407,7 +407,8 @@ final class CaptureSession {
       guard let name = captured.name(of: event.table), !hasFailed(name) else { continue }
       names.insert(name)
       if transactionRows <= skippedRows { continue }
-      (event.offset, event.row) = (decoder.eventPosition.offset, UInt32(index))
+      event.offset = decoder.eventPosition.offset
+      event.row = UInt32(index)
       event.destination = destination(of: event.table)
       try writer.append(event, at: transaction.time)
       if writer.isFull { try await flush() }
@@ -622,7 +623,8 @@ extension CaptureSession {
       if !isPositionChecked { reached = try await server.checked(reached, replicaID: source.serverID) }
       // The first view may have lacked the ids of transactions that were just being committed to other tables. This view includes their rows.
       if !reached.gtids.isEmpty { reached.gtids.formUnion(view.gtids) }
-      (position, skippedRows) = (reached, 0)
+      position = reached
+      skippedRows = 0
     } else {
       try await stream(until: view)
     }
@@ -690,7 +692,9 @@ extension CaptureSession {
       query += " WHERE \(condition)"
     } else {
       state = Varve_Canal_V1_PendingSnapshot()
-      (state.database, state.name, state.table) = (name.database, name.table, id)
+      state.database = name.database
+      state.name = name.table
+      state.table = id
       var event = Varve_Canal_V1_TableSnapshotBegan()
       event.table = id
       try writer.append(event, at: time.wall.milliseconds)
@@ -897,7 +901,8 @@ extension CaptureSession {
   private func requestSnapshot(of name: Name) {
     forget(name)
     var snapshot = Varve_Canal_V1_PendingSnapshot()
-    (snapshot.database, snapshot.name) = (name.database, name.table)
+    snapshot.database = name.database
+    snapshot.name = name.table
     snapshots.append(snapshot)
     progress.update { $0.pendingTables = snapshots.count }
   }
@@ -918,7 +923,9 @@ extension CaptureSession {
   private func fail(_ name: Name, cause: String) {
     forget(name)
     var failure = Varve_Canal_V1_FailedTable()
-    (failure.database, failure.name, failure.cause) = (name.database, name.table, cause)
+    failure.database = name.database
+    failure.name = name.table
+    failure.cause = cause
     failures.append(failure)
   }
 

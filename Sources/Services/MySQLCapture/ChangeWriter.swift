@@ -108,7 +108,8 @@ final class ChangeWriter {
     _ rows: inout BinlogRows, at row: inout Row, from first: Int, time: Int64, undo: UndoLog
   ) throws(MySQLError) -> CaptureError? {
     let limit = rowBytesMaximum
-    var (next, appended) = (row, 0)
+    var next = row
+    var appended = 0
     var refusal: CaptureError?
     // Properties of a class are checked at each access, which costs much for millions of rows.
     var batch = RecordBatchBuilder(capacity: 0)

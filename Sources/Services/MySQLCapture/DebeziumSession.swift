@@ -119,8 +119,10 @@ final class DebeziumSession {
     let requested = captured.requests.flatMap(\.event.tables)
     for (name, table) in captured.tables
     where !table.mirrorFailure.isEmpty && (captured.areAllRequested || requested.contains("\(name)")) {
-      var (began, ended) = (Varve_Canal_V1_TableSnapshotBegan(), Varve_Canal_V1_TableSnapshotEnded())
-      (began.table, ended.table) = (table.table, table.table)
+      var began = Varve_Canal_V1_TableSnapshotBegan()
+      var ended = Varve_Canal_V1_TableSnapshotEnded()
+      began.table = table.table
+      ended.table = table.table
       try writer.append(began, at: time.wall.milliseconds)
       try writer.append(ended, at: time.wall.milliseconds)
       captured.apply(.tableSnapshotBegan(began))
@@ -137,7 +139,9 @@ final class DebeziumSession {
     event.topics = offsets.sorted { ($0.key.topic, $0.key.index) < ($1.key.topic, $1.key.index) }.map {
       key, offset in
       var position = Varve_Canal_V1_TopicPosition()
-      (position.topic, position.partition, position.offset) = (key.topic, UInt32(key.index), offset)
+      position.topic = key.topic
+      position.partition = UInt32(key.index)
+      position.offset = offset
       return position
     }
     try await writer.flush(event, at: time.wall.milliseconds)

@@ -112,7 +112,8 @@ public final class DumpImport {
   public func finish() async throws -> Summary {
     for target in targets.values.sorted(by: { $0.id < $1.id }) {
       var event = Varve_Canal_V1_TableSnapshotEnded()
-      (event.table, event.rows) = (target.id, target.rows)
+      event.table = target.id
+      event.rows = target.rows
       try writer.append(event, at: time.wall.milliseconds)
     }
     try await writer.awaitDurable()
@@ -206,7 +207,8 @@ private struct KeySet {
 
   /// False if the key was in the set.
   mutating func insert(_ key: [ColumnValue]) -> Bool {
-    var (hasher, bit) = (Hasher(), 1 as UInt64)
+    var hasher = Hasher()
+    var bit = 1 as UInt64
     for (index, value) in key.enumerated() {
       switch value {
       case .integer(let number) where index == key.count - 1:

@@ -259,7 +259,8 @@ struct SourceServer {
       }
       guard let id = decoder.fileID else { throw .malformed("\(file) has no format description") }
       // Further events are not decoded, because those before a snapshot need not be ones that capture supports.
-      var (next, mark) = (max(start, decoder.position.offset), EventMark?.none)
+      var next = max(start, decoder.position.offset)
+      var mark = EventMark?.none
       while next < min(end, start + Self.searchedBytesMaximum) {
         let event = try await receive()
         let header = try BinlogEventHeader(of: event)

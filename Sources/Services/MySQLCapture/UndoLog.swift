@@ -27,7 +27,9 @@ final class UndoLog {
   private func forget() {
     images.truncate(to: 0)
     entries.removeAll(keepingCapacity: true)
-    (savepoints, savepointBytes, hasBeginning) = ([:], 0, false)
+    savepoints = [:]
+    savepointBytes = 0
+    hasBeginning = false
   }
 
   private var freeBytes: Int {

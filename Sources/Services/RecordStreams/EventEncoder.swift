@@ -19,7 +19,8 @@ package struct EventEncoder {
       throw CommandFailure(
         .usage, "a \(message.fullName) must be a JSON object", hint: "its fields are \(names)")
     }
-    var (bytes, oneofs) = (ByteBuffer(), Set<Int>())
+    var bytes = ByteBuffer()
+    var oneofs = Set<Int>()
     for member in object.members where member.value != .null {
       guard
         let field = message.fields.first(where: {
@@ -53,7 +54,10 @@ package struct EventEncoder {
     guard message.fullName.hasSuffix(".Timestamp"), let time = json.string.flatMap({ Timestamp(rfc3339: $0) })
     else { return json }
     var (seconds, nanos) = time.nanoseconds.quotientAndRemainder(dividingBy: 1_000_000_000)
-    if nanos < 0 { (seconds, nanos) = (seconds - 1, nanos + 1_000_000_000) }
+    if nanos < 0 {
+      seconds = seconds - 1
+      nanos = nanos + 1_000_000_000
+    }
     return ["seconds": .integer(seconds), "nanos": .integer(nanos)]
   }
 

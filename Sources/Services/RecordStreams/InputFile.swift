@@ -13,7 +13,8 @@ package struct InputFile {
   /// - Parameter path: `-` for standard input.
   package init(path: String) throws {
     if path == "-" {
-      (descriptor, name) = (STDIN_FILENO, "standard input")
+      descriptor = STDIN_FILENO
+      name = "standard input"
       return
     }
     // Stays open until the process exits.

@@ -31,7 +31,8 @@ package struct LineReader {
   package mutating func next(_ countMaximum: Int, bytesMaximum: Int = .max, overhead: Int = 0) throws
     -> [ByteBuffer]?
   {
-    var (lines, space) = ([ByteBuffer](), min(bytesMaximum, Self.groupBytesMaximum))
+    var lines = [ByteBuffer]()
+    var space = min(bytesMaximum, Self.groupBytesMaximum)
     while true {
       while let end = lineEnd() {
         space -= end + overhead

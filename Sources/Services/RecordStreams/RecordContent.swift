@@ -11,7 +11,8 @@ package struct RecordContent {
   private let payloads: EventPayloads
 
   package init(_ record: Record, _ payloads: EventPayloads) {
-    (self.record, self.payloads) = (record, payloads)
+    self.record = record
+    self.payloads = payloads
   }
 
   package var isTooLarge: Bool { record.value?.count ?? 0 > Self.decodedBytesMaximum }
@@ -54,7 +55,9 @@ package struct RecordPreview: Codable, Sendable {
 
   init(_ stored: StoredRecord, partition: Int, _ payloads: EventPayloads) {
     var content = RecordContent(stored.record, payloads)
-    (self.partition, offset, timestamp) = (partition, stored.offset, stored.timestamp)
+    self.partition = partition
+    offset = stored.offset
+    timestamp = stored.timestamp
     key = stored.record.key?.excerpt(Self.bytesMaximum)
     type = content.type
     value = content.value?.excerpt(Self.bytesMaximum)

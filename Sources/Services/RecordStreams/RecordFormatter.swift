@@ -87,7 +87,8 @@ package enum RecordCSV {
     valuesMaximum: .max)
 
   package static func rows(of lines: ByteBuffer) throws -> ByteBuffer {
-    var (lines, rows) = (lines, ByteBuffer())
+    var lines = lines
+    var rows = ByteBuffer()
     while let line = lines.takeLine() {
       let record = try JSONValue(parsing: line.readable, limits: limits, duplicateKeys: .keepEvery)
       func text(_ name: String) -> String {

@@ -150,7 +150,10 @@ private struct PathStep {
   let name: String
   let index: Int?
 
-  init(_ name: String) { (self.name, index) = (name, Int(name)) }
+  init(_ name: String) {
+    self.name = name
+    index = Int(name)
+  }
 }
 
 extension JSONValue {

@@ -32,7 +32,9 @@ package struct RecordSearch {
     payloads: EventPayloads, isForward: Bool
   ) {
     lanes = ranges.map { Lane(partition: $0.partition, unread: $0.offsets, time: isForward ? .min : .max) }
-    (self.query, self.payloads, self.isForward) = (query, payloads, isForward)
+    self.query = query
+    self.payloads = payloads
+    self.isForward = isForward
   }
 
   /// The offsets of each partition that may have further matches.
@@ -86,12 +88,14 @@ package struct RecordSearch {
     var reader = RecordReader(
       try lane.partition.reader(from: .offset(LogOffset(window.lowerBound))), of: lane.partition.id,
       ends: [.offset(LogOffset(window.upperBound))], snapshot: extent.end)
-    var (records, spent) = ([StoredRecord](), 64 * Self.recordCost)
+    var records = [StoredRecord]()
+    var spent = 64 * Self.recordCost
     defer { cost += spent }
     while let stored = try reader.next() {
       if spent > 16 * Self.windowCost {
         // The records are much larger than those before. The work is not counted, so that the slice still advances.
-        (lane.windowLength, spent) = (max(1, length / 16), 0)
+        lane.windowLength = max(1, length / 16)
+        spent = 0
         return lane
       }
       spent += Self.recordCost + stored.record.searchedBytes
@@ -101,7 +105,8 @@ package struct RecordSearch {
 
     // Matching can take far longer than reading. It goes in the order of the search, so that it can stop at any record.
     if !isForward { records.reverse() }
-    var (edge, matchingCost) = (isForward ? window.upperBound : window.lowerBound, 0)
+    var edge = isForward ? window.upperBound : window.lowerBound
+    var matchingCost = 0
     for stored in records {
       let stops = matchingCost >= Self.windowCost && isOverdue()
       let isMatch = !stops && query.matches(stored.record, payloads)

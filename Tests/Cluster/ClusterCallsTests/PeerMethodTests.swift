@@ -23,8 +23,10 @@ private struct Nodes: Sendable {
   /// - Parameter accept: replaces the routers as the receivers of streams.
   static func with(accept: PeerHost.Handler? = nil, _ body: (Nodes) async throws -> Void) async throws {
     try await withLoops { loops in
-      var (nodes, options) = (Nodes(), PeerHost.Options())
-      (options.handshakeTimeout, options.silenceMaximum) = (.seconds(600), .seconds(600))
+      var nodes = Nodes()
+      var options = PeerHost.Options()
+      options.handshakeTimeout = .seconds(600)
+      options.silenceMaximum = .seconds(600)
       for index in 0..<3 {
         let router = CallRouter(on: loops, metrics: MetricRegistry(), patience: .seconds(600))
         let counting: PeerHost.Handler = { [streams = nodes.streams] in
@@ -60,7 +62,8 @@ private struct Nodes: Sendable {
     let leader = Leadership.Member(replica: .zero, node: hosts[index].id)
     var status = ReplicationStatus(
       role: .follower, leadership: Leadership(founder: leader, generation: .zero, roster: roster))
-    (status.activeLeader, status.connected) = (leader.node, hosts[0].connectedPeers)
+    status.activeLeader = leader.node
+    status.connected = hosts[0].connectedPeers
     routers[0].update(status)
   }
 
@@ -118,7 +121,8 @@ private struct Nodes: Sendable {
 
   @Test func aNodeThatStopsFinishesItsCallsAndGetsNoMore() async throws {
     try await Nodes.with { nodes in
-      let (begun, released) = (AsyncSemaphore(permits: 0), AsyncSemaphore(permits: 0))
+      let begun = AsyncSemaphore(permits: 0)
+      let released = AsyncSemaphore(permits: 0)
       nodes.methods[1].serve { request, _ in
         begun.release()
         if request == "slow" { try await released.acquire() }
@@ -139,7 +143,8 @@ private struct Nodes: Sendable {
   }
 
   @Test func waitingCallsShareMessagesAndHaveALimit() async throws {
-    let (counts, greeting) = (LockedValue<[Int]>([]), AsyncSemaphore(permits: 0))
+    let counts = LockedValue<[Int]>([])
+    let greeting = AsyncSemaphore(permits: 0)
     let receive: PeerHost.Handler = { stream in
       try await greeting.acquire()
       try await stream.send(Replies())

@@ -8,7 +8,8 @@ import Testing
 /// Small reads of long chunks, and the files that a sync covers.
 struct BlockTests {
   @Test func `a small read verifies its blocks, and needs no others`() async throws {
-    let (fixture, bytes) = (try await StoreFixture(), content(1_000_001))
+    let fixture = try await StoreFixture()
+    let bytes = content(1_000_001)
     let stripe = try await fixture.write(bytes, .fourPlusTwo)
     // The last block of the second chunk.
     try fixture.corrupt(1, of: stripe)

@@ -52,7 +52,10 @@ final class SimulatedHolder: ChunkTransport {
   func cutPower() throws {
     let files = files.afterCrash(.nothing)
     let holder = try Self.start(disks, files)
-    state.withLock { ($0.files, $0.holder) = (files, holder) }
+    state.withLock {
+      $0.files = files
+      $0.holder = holder
+    }
   }
 
   /// Returns the failures of the requests that were held back.

@@ -161,7 +161,8 @@ struct CodecTests {
     content.withMutableReadableBytes { $0[10] = 0 }
     var shards = try codec.encode([content]).shards.map { Optional($0) }
     shards[0]?.withMutableReadableBytes { $0[10] = 0xff }
-    (shards[4], shards[5]) = (nil, nil)
+    shards[4] = nil
+    shards[5] = nil
     #expect(try codec.decode(shards, contentBytes: 1000) != content)
   }
 

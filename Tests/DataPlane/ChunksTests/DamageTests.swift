@@ -175,7 +175,8 @@ struct DamageTests {
 
   @Test func `T-DM disks deleted during writes are avoided, go offline, and nothing stops`() async throws {
     let fixture = try await StoreFixture(disks: 7)
-    let (store, files) = (fixture.store, fixture.files)
+    let store = fixture.store
+    let files = fixture.files
     func delete(_ disk: FilePath) throws(FileError) {
       while try files.exists(disk) {
         do { try files.removeTree(disk) } catch {

@@ -21,7 +21,8 @@ struct DiskScheduleTests {
       mustRun: Bool = false
     ) -> Schedule.Admission {
       var call = Schedule.Call(id: id, lane: lane, work: id, patience: patience)
-      (call.allowance, call.mustRun) = (.seconds(allowance), mustRun)
+      call.allowance = .seconds(allowance)
+      call.mustRun = mustRun
       return schedule.submit(call)
     }
 

@@ -131,7 +131,8 @@ struct DiskTests {
 
   @Test func `a root without a marker, or with a foreign one, is not used and not created`() async throws {
     let fixture = try await StoreFixture(disks: 3)
-    let (files, store) = (fixture.files, fixture.store)
+    let files = fixture.files
+    let store = fixture.store
     try files.removeTree("/disks/1")
     try files.remove(FilePath("/disks/2") / DiskMarker.fileName)
     let foreign = DiskMarker(diskID: "disk3", nodeID: "other", clusterID: "cluster")

@@ -155,7 +155,10 @@ struct FormatTests {
   func `an impossible header length is refused`(format: ChunkFormat, length: Int) throws {
     var bytes = Self.bytes(of: try Self.header(format))
     bytes.append(repeating: 0, count: 70_000)
-    bytes.withMutableReadableBytes { ($0[1], $0[2]) = (UInt8(length & 255), UInt8(length >> 8)) }
+    bytes.withMutableReadableBytes {
+      $0[1] = UInt8(length & 255)
+      $0[2] = UInt8(length >> 8)
+    }
     #expect(throws: ChunkFormatError.invalidHeaderLength(length)) { try ChunkHeader(parsing: bytes.readable) }
   }
 

@@ -117,7 +117,8 @@ struct HolderTests {
     var cluster = try await ClusterFixture(disks: [1, 1, 1])
     let stripe = try await cluster.write(1, 1)
     let disk = try #require(stripe.disks[0])
-    let (holder, moved) = (cluster.holder(of: disk), try await cluster.store.move(chunk: 0, of: stripe))
+    let holder = cluster.holder(of: disk)
+    let moved = try await cluster.store.move(chunk: 0, of: stripe)
     holder.set(.delayingChanges)
     await cluster.store.remove(stripe, replacedBy: moved)
     holder.set(.working)
@@ -159,9 +160,10 @@ struct HolderTests {
       ] {
         let name = ChunkFileName(folder: folder, name: ChunkName(stripe: 0, chunk: 0))
         var request = ChunkRequest(operation, on: marker, operation == .list ? [] : [name])
-        (request.epoch, request.directory, request.fileID, request.fileBytesMaximum) = (
-          1, folder, UUID.zero.text(), 9
-        )
+        request.epoch = 1
+        request.directory = folder
+        request.fileID = UUID.zero.text()
+        request.fileBytesMaximum = 9
         let failure = try await holder.send(request, content: [content(9)], within: .zero).response.failure
         #expect(failure == (hostile.contains(folder) ? .other : .none), "\(operation) \(folder)")
       }

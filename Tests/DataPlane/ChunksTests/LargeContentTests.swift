@@ -67,7 +67,8 @@ struct LargeContentTests {
     var location = try #require(StripeLocation(stripe, on: cluster.store.routes))
     let time = ManualTime()
     time.advance(by: .seconds(1000))
-    let (leader, holder) = (ChunkTickets(time: cluster.time), ChunkTickets(time: time))
+    let leader = ChunkTickets(time: cluster.time)
+    let holder = ChunkTickets(time: time)
     func follow(_ issuer: ChunkTickets) {
       var heartbeat = ChunkRequest()
       issuer.announce(in: &heartbeat)

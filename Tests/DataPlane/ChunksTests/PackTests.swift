@@ -70,7 +70,8 @@ import Testing
   func powerCut() throws {
     // It takes several steps to reclaim the first pack.
     let chunks = try (0..<18).map { try Self.chunk($0, bytes: 60_000) }
-    let (removed, start) = (Array(stride(from: 0, to: 14, by: 2)), try Self.disk())
+    let removed = Array(stride(from: 0, to: 14, by: 2))
+    let start = try Self.disk()
     let earlier = Self.open(start)
     for number in 0..<17 { try Self.write(chunks[number], as: number, to: earlier) }
     for run in CrashExplorer(of: start) {
@@ -98,7 +99,8 @@ import Testing
 
   @Test("A flipped bit costs at most one chunk", arguments: [".pack", ".index", ".removed"], [false, true])
   func flippedBit(suffix: String, losesIndex: Bool) throws {
-    let (start, chunks) = (try Self.disk(), try (0..<5).map { try Self.chunk($0, bytes: 10) })
+    let start = try Self.disk()
+    let chunks = try (0..<5).map { try Self.chunk($0, bytes: 10) }
     let earlier = Self.open(start)
     for (number, chunk) in chunks.enumerated() { try Self.write(chunk, as: number, to: earlier) }
     try earlier.remove([Self.name(4)])
@@ -116,7 +118,8 @@ import Testing
 
   @Test("A chunk that a read finds intact is still there after a start", arguments: [false, true])
   func damagedRecord(isSealed: Bool) throws {
-    let (start, chunk) = (try Self.disk(), try Self.chunk(0, bytes: 10))
+    let start = try Self.disk()
+    let chunk = try Self.chunk(0, bytes: 10)
     try Self.write(chunk, as: 0, to: Self.open(start))
     if isSealed { try Self.maintain(Self.open(start)) }
     let path = try Self.paths(".pack", in: start)[0]
@@ -136,7 +139,8 @@ import Testing
 
   @Test("A damaged record counts as missing while its disk cannot take a new one")
   func damagedRecordOnFullDisk() throws {
-    let (files, chunk) = (try Self.disk(capacityBytes: 1 << 20), try Self.chunk(0, bytes: 60_000))
+    let files = try Self.disk(capacityBytes: 1 << 20)
+    let chunk = try Self.chunk(0, bytes: 60_000)
     let packs = Self.open(files)
     try Self.write(chunk, as: 0, to: packs)
     try Self.flip(8, of: try Self.paths(".pack", in: files)[0], in: files)
@@ -148,7 +152,8 @@ import Testing
   }
 
   @Test("A damaged record does not hide an intact file") func damagedRecordAndFile() throws {
-    let (files, chunk) = (try Self.disk(), try Self.chunk(0))
+    let files = try Self.disk()
+    let chunk = try Self.chunk(0)
     let packs = Self.open(files)
     try Self.write(chunk, as: 0, to: packs)
     try Self.flip(1000, of: try Self.paths(".pack", in: files)[0], in: files)
@@ -230,8 +235,10 @@ import Testing
     )
     throws
   {
-    let (files, random) = (try Self.disk(), SeededRandom(seed: seed))
-    var (packs, expected) = (Self.open(files, locatorsFrom: chunks), [Int: ByteBuffer]())
+    let files = try Self.disk()
+    let random = SeededRandom(seed: seed)
+    var packs = Self.open(files, locatorsFrom: chunks)
+    var expected = [Int: ByteBuffer]()
     for step in UInt64(0)..<(TestLength.isLong ? 5000 : 750) {
       let number = Int(random.next(below: 60))
       switch random.next(below: 20) {

@@ -23,10 +23,14 @@ struct RedundancyTests {
         DiskConfiguration(number: $0, id: "\($0)", path: FilePath("/\($0)"), minFreeBytes: minFreeMiB << 20)
       })
     for (number, disk) in zip(numbers, disks) {
-      var (free, inodes, device) = (UInt64(1000), UInt64?.none, UInt64?.none)
+      var free = UInt64(1000)
+      var inodes = UInt64?.none
+      var device = UInt64?.none
       if case .offline = disk { continue }
       if case .online(let freeMiB, let ownInodes, let ownDevice) = disk {
-        (free, inodes, device) = (freeMiB, ownInodes, ownDevice)
+        free = freeMiB
+        inodes = ownInodes
+        device = ownDevice
       }
       _ = monitor.checkSucceeded(
         number, totalBytes: 1000 << 20, availableBytes: free << 20, availableInodes: inodes, device: device,
@@ -122,7 +126,8 @@ struct RedundancyTests {
   @Test func `chunks of an emptied disk do not count, and are repaired`() throws {
     let rules = RedundancyRules(
       PlacementPolicy(), disks: try Self.disks([9, 9, 9, 9]), emptied: [DiskNumber(4)])
-    let (affected, other) = (Self.stripe(2, on: [1, 2, 4]), Self.stripe(2, on: [1, 2, 3]))
+    let affected = Self.stripe(2, on: [1, 2, 4])
+    let other = Self.stripe(2, on: [1, 2, 3])
     #expect(rules.spareDisks(of: affected) == 0 && rules.isDegraded(affected))
     #expect(rules.remedy(for: affected) == .repair)
     #expect(rules.spareDisks(of: other) == 1 && !rules.isDegraded(other) && rules.remedy(for: other) == nil)

@@ -29,7 +29,8 @@ struct StallTests {
         state.withLock { $0.blocked -= 1 }
       }
       let fixture = try await StoreFixture(disks: disks, files: files, root: root, configure)
-      (store, time) = (fixture.store, fixture.time)
+      store = fixture.store
+      time = fixture.time
       coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 4096)
     }
 
@@ -120,9 +121,13 @@ struct StallTests {
   )
     async throws
   {
-    let fixture = try await Fixture(disks: disks) { ($0.threadsPerDisk, $0.packsChunks) = (2, packs) }
+    let fixture = try await Fixture(disks: disks) {
+      $0.threadsPerDisk = 2
+      $0.packsChunks = packs
+    }
     // With packs, the second thread waits for the first.
-    let (disk, threads) = (DiskNumber(2), packs ? 1 : 2)
+    let disk = DiskNumber(2)
+    let threads = packs ? 1 : 2
     fixture.freeze(disk)
     async let written = withThrowingTaskGroup(of: StoredStripe.self) { group in
       for index in 0..<12 as Range<UInt64> { group.addTask { try await fixture.write(index) } }
@@ -165,8 +170,10 @@ struct StallTests {
 
   @Test func `removals wait for a stalled disk, and none hits a chunk that is written again`() async throws {
     let fixture = try await Fixture(disks: 3) { $0.packsChunks = false }
-    let (stripe, other) = (try await fixture.write(0), try await fixture.write(1))
-    let (disk, name) = (try #require(stripe.disks[0]), stripe.fileName(ofChunk: 0))
+    let stripe = try await fixture.write(0)
+    let other = try await fixture.write(1)
+    let disk = try #require(stripe.disks[0])
+    let name = stripe.fileName(ofChunk: 0)
     let bytes = try fixture.files.contents(of: fixture.root(disk) / name.path, bytesMaximum: 10_000)
     fixture.freeze(disk, [.remove])
     async let removed: Void = fixture.store.remove([stripe])
@@ -204,7 +211,8 @@ struct StallTests {
     async throws
   {
     try await SmallDisk.withMounted(bytes: 8 << 20) { path in
-      let (folder, disk) = (try TemporaryFolder(), DiskNumber(1))
+      let folder = try TemporaryFolder()
+      let disk = DiskNumber(1)
       let fixture = try await Fixture(disks: 3, on: LocalFileSystem(), root: FilePath(folder.path)) {
         $0.disks[0].path = FilePath(path)
         // Only the probe that hangs may reach its deadline, however late its thread runs.

@@ -217,7 +217,8 @@ struct StoreTests {
 
   @Test func `a drained disk is emptied, and gets no new chunks`() async throws {
     let fixture = try await StoreFixture(disks: 7)
-    let (store, drained) = (fixture.store, DiskNumber(2))
+    let store = fixture.store
+    let drained = DiskNumber(2)
     var stripes: [StoredStripe] = []
     for index in 0..<10 as Range<UInt64> {
       stripes.append(try await fixture.write(content(1000), .fourPlusTwo, index: index))

@@ -161,7 +161,8 @@ struct SyncTests {
     expected[replaced] = replacement
     // Damage that recovery has to live with.
     for chunk in [0, 4] { try fixture.files.remove(fixture.path(chunk, of: expected[0])) }
-    (expected[0].disks[0], expected[0].disks[4]) = (nil, nil)
+    expected[0].disks[0] = nil
+    expected[0].disks[4] = nil
     for chunk in 0..<3 { try fixture.files.remove(fixture.path(chunk, of: expected[4])) }
     let lost = expected.remove(at: 4)
 

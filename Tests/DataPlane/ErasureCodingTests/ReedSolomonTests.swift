@@ -132,7 +132,8 @@ import Testing
       let code = try ReedSolomon(dataShards: data, parityShards: parity)
       for _ in 0..<4 {
         let order = Array(0..<(data + parity)).shuffled(using: &random)
-        let (present, lost) = (Array(order.prefix(data)), Array(order.dropFirst(data).prefix(3)))
+        let present = Array(order.prefix(data))
+        let lost = Array(order.dropFirst(data).prefix(3))
         #expect(throws: Never.self, "\(data)+\(parity): \(lost) of \(present)") {
           try code.recovery(of: lost, from: present)
         }

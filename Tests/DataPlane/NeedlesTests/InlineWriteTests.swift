@@ -25,7 +25,8 @@ import Testing
     delay: Duration = .microseconds(1), map: NeedleMapKind = .memory,
     _ body: @escaping @Sendable (NeedleVolume, Writes, ManualTime, FaultyFileSystem) async throws -> Void
   ) async throws {
-    let (writes, time) = (Writes(), ManualTime())
+    let writes = Writes()
+    let time = ManualTime()
     let files = FaultyFileSystem(wrapping: SimulatedFileSystem(), random: SeededRandom(seed: 1)) { duration in
       writes.record()
       time.advance(by: duration)

@@ -19,7 +19,10 @@ import Testing
       _ name: String, index: [String] = [], records: [String],
       _ damage: @escaping @Sendable (VolumeFixture, NeedleVolume) throws -> Void
     ) {
-      (testDescription, self.index, self.records, self.damage) = (name, index, records, damage)
+      testDescription = name
+      self.index = index
+      self.records = records
+      self.damage = damage
     }
   }
 

@@ -183,7 +183,8 @@ import Testing
     try await before.close()
     for run in CrashExplorer(of: disk) {
       let remote = try DirectoryStorage()
-      var (deleted, isComingBack) = (Set<NeedleID>(), false)
+      var deleted = Set<NeedleID>()
+      var isComingBack = false
       try await run.attempt {
         let volume = try fixture(remote, run.files).open()
         try await volume.moveData(to: DirectoryStorage.name, as: "key", keepsFile: keepsCopy)

@@ -104,7 +104,8 @@ import Testing
     _ = try await volume.write(needle(1, "a"))
     fixture.time.setWall(Timestamp(nanoseconds: 5))
     _ = try await volume.write(needle(2, "b"))
-    let (first, second) = (try await volume.read(1).appendedAt, try await volume.read(2).appendedAt)
+    let first = try await volume.read(1).appendedAt
+    let second = try await volume.read(2).appendedAt
     #expect(second == first + 1)
     #expect(try volume.offset(after: first) == volume.locate(2).offset)
     #expect(try volume.offset(after: 0) == volume.locate(1).offset)
@@ -172,7 +173,8 @@ import Testing
     _ = try await volume.write(needle(3, String(repeating: "x", count: 300_000)))
     _ = try await volume.delete(4)
     var records = try volume.records()
-    var (count, current) = (0, 0)
+    var count = 0
+    var current = 0
     while let record = try records.next() {
       count += 1
       if volume.isCurrent(record) { current += 1 }

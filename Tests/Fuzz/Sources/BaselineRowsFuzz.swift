@@ -4,7 +4,9 @@ import Database
 /// The rows of a baseline, divided between two records. Those that are accepted are written again as they were.
 let baselineRowsFuzz = FuzzTarget(name: "baseline-rows") { bytes in
   let whole = ByteBuffer(Array(bytes))
-  var (decoder, rest, written) = (RowDecoder(columns: 3), whole, ByteBuffer())
+  var decoder = RowDecoder(columns: 3)
+  var rest = whole
+  var written = ByteBuffer()
   guard let first = try? decoder.add(rest.split(whole.count / 2)), let second = try? decoder.add(rest) else {
     return
   }

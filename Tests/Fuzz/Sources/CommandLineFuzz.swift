@@ -9,8 +9,12 @@ private enum FuzzedFormat: String, CaseIterable, Sendable { case table, yaml, js
 
 private struct FuzzedCommand: Command {
   static let about = CommandDescription("copy", "Copy.")
-  var (format, size, count, offset) = (FuzzedFormat.table, ByteSize?.none, 1, 0)
-  var (isQuiet, isPaged) = (false, true)
+  var format = FuzzedFormat.table
+  var size = ByteSize?.none
+  var count = 1
+  var offset = 0
+  var isQuiet = false
+  var isPaged = true
   var settings: [String] = []
   var from = ""
   var to: [String] = []

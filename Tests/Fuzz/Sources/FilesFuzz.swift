@@ -60,7 +60,8 @@ let wormFSConfigurationFuzz = FuzzTarget(name: "wormfs-configuration") { bytes i
 
 /// The two halves of the input are copies of one segment.
 let logCopyFuzz = FuzzTarget(name: "log-copy") { bytes in
-  let (input, half) = (ByteBuffer(copying: bytes), bytes.count / 2)
+  let input = ByteBuffer(copying: bytes)
+  let half = bytes.count / 2
   if let end = LogEnd(parsing: input) { law(end.encoded == input, "the end of the log has one encoding") }
   // The fuzzer rarely finds the checksum of a frame.
   for file in [input, JournalCopies.frame(input, after: LogEnd(next: 1, checksum: 0, milliseconds: 0))] {
@@ -74,7 +75,8 @@ let logCopyFuzz = FuzzTarget(name: "log-copy") { bytes in
   let copies = [input.slice(from: 0, count: half), input.slice(from: half, count: input.count - half)]
   var merger = CopyMerger(segments: [[0], [0]], logEnd: 0)
   for index in merger.due { merger.load(copies[index], ofCopy: index) }
-  var (position, next) = (0, Int64(0))
+  var position = 0
+  var next = Int64(0)
   while let batch = merger.nextBatch() {
     law(batch.header.baseOffset == next, "batches follow each other without gaps")
     law((try? RecordBatch(validating: batch.bytes)) != nil, "a batch is intact")
@@ -82,6 +84,7 @@ let logCopyFuzz = FuzzTarget(name: "log-copy") { bytes in
     law(
       copies.contains { end <= $0.count && $0.slice(from: position, count: end - position) == batch.bytes },
       "a batch begins where the one before it ends")
-    (position, next) = (end, batch.header.nextOffset)
+    position = end
+    next = batch.header.nextOffset
   }
 }

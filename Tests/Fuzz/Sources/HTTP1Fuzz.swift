@@ -83,7 +83,9 @@ private func decode(
   _ bytes: UnsafeRawBufferPointer, _ limits: HTTP1Limits, piece: Int
 ) -> (body: ByteBuffer, outcome: String) {
   var decoder = HTTP1ChunkedDecoder(limits: limits)
-  var (input, body, position) = (ByteBuffer(), ByteBuffer(), 0)
+  var input = ByteBuffer()
+  var body = ByteBuffer()
+  var position = 0
   while true {
     do throws(HTTP1Error) {
       switch try decoder.next(from: &input) {
@@ -110,7 +112,9 @@ private func checkCuts(
   _ makeStep: () -> (inout ByteBuffer, inout [String]) -> Bool
 ) {
   func outcome(_ piece: Int) -> [String] {
-    var (input, seen, position) = (ByteBuffer(), [String](), 0)
+    var input = ByteBuffer()
+    var seen = [String]()
+    var position = 0
     let step = makeStep()
     while position < bytes.count {
       let end = min(position + max(piece, 1), bytes.count)

@@ -18,7 +18,9 @@ private func readParts(_ bytes: UnsafeRawBufferPointer, piece: Int) -> [String] 
   var seen: [String] = []
   do throws(HTTPError) {
     var parser = try MultipartParser(contentType: "multipart/form-data; boundary=b", limits: limits)
-    var (input, position, current) = (ByteBuffer(), 0, [UInt8]())
+    var input = ByteBuffer()
+    var position = 0
+    var current = [UInt8]()
     repeat {
       let end = min(position + max(piece, 1), bytes.count)
       input.append(UnsafeRawBufferPointer(rebasing: bytes[position..<end]))
@@ -146,7 +148,9 @@ private func decode(_ coding: ContentCoding, _ bytes: UnsafeRawBufferPointer, pi
   -> Decoding
 {
   let limit = 10_000
-  var (input, output, position) = (ByteBuffer(), ByteBuffer(), 0)
+  var input = ByteBuffer()
+  var output = ByteBuffer()
+  var position = 0
   do throws(HTTPError) {
     let decoder = try ContentDecoder(coding, bytesMaximum: limit)
     while position < bytes.count {

@@ -7,7 +7,8 @@ import Crypto
 let libp2pUpgradeFuzz = FuzzTarget(name: "libp2p-upgrade") { bytes in
   guard let (identity, ephemeral) = hostKeys else { preconditionFailure("OpenSSL generates no keys") }
   for role in [NoiseHandshake.Role.responder, .initiator(expecting: identity.peer)] {
-    var (input, output) = (ByteBuffer(copying: bytes), ByteBuffer())
+    var input = ByteBuffer(copying: bytes)
+    var output = ByteBuffer()
     var upgrade = ConnectionUpgrade(role, identity, ephemeral: ephemeral, output: &output)
     _ = try? upgrade.receive(&input, output: &output) { _ in law(false, "made-up bytes have authenticated") }
     law(output.count < 1024, "the responses to a stranger have \(output.count) bytes")
@@ -28,7 +29,8 @@ private let hostKeys = try? (
 
 /// Frames for a session whose application echoes every stream.
 let yamuxFuzz = FuzzTarget(name: "yamux") { bytes in
-  var (session, input) = (YamuxSession(isDialer: false), ByteBuffer(copying: bytes))
+  var session = YamuxSession(isDialer: false)
+  var input = ByteBuffer(copying: bytes)
   _ = try? session.open()
   while let event = try? session.receive(&input) {
     switch event {

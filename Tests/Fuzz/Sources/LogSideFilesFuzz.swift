@@ -100,9 +100,8 @@ private func withChecksumLine(_ content: ByteBuffer) -> ByteBuffer {
 
 private func checkControlRecord(_ content: ByteBuffer) throws(RecordError) {
   let keyCount = min(4, content.count)
-  let (key, value) = (
-    content.slice(from: 0, count: keyCount), content.slice(from: keyCount, count: content.count - keyCount)
-  )
+  let key = content.slice(from: 0, count: keyCount)
+  let value = content.slice(from: keyCount, count: content.count - keyCount)
   let control = try ControlRecord(parsing: key.readable, value: value.readable)
   let record = control.record()
   law(record.key == key, "the key was written otherwise")

@@ -7,7 +7,8 @@ import Runtime
 /// The three files of a pack, and a locator. The fuzzer rarely finds a checksum, so the input is also read with the right one after it, and as the
 /// surroundings of an intact record.
 let packFuzz = FuzzTarget(name: "pack") { bytes in
-  let (pack, input) = (Pack(number: 1, salt: 7), ByteBuffer(copying: bytes))
+  let pack = Pack(number: 1, salt: 7)
+  let input = ByteBuffer(copying: bytes)
   var checksum = CRC32C(resuming: pack.salt)
   checksum.update(bytes)
   var signed = input

@@ -7,7 +7,8 @@ import RecordStreams
 /// A search in the first line, and a record in the rest. A record is always found by the search for its key.
 let recordQueryFuzz = FuzzTarget(name: "record-query") { bytes in
   let line = bytes.prefix { $0 != UInt8(ascii: "\n") }
-  let (text, content) = (String(decoding: line, as: UTF8.self), ByteBuffer(bytes.dropFirst(line.count + 1)))
+  let text = String(decoding: line, as: UTF8.self)
+  let content = ByteBuffer(bytes.dropFirst(line.count + 1))
   let record = Record(key: content, value: content)
   do throws(RecordQuery.Mistake) {
     _ = try RecordQuery(parsing: text).matches(record, EventPayloads())
@@ -20,7 +21,8 @@ let recordQueryFuzz = FuzzTarget(name: "record-query") { bytes in
 
 /// The JSON of an event that someone has typed. If it is accepted, its protobuf can be decoded.
 let eventEncoderFuzz = FuzzTarget(name: "event-encoder") { bytes in
-  let (types, name) = (EventRegistry.descriptors, "varve.access.v1.PrincipalAdded")
+  let types = EventRegistry.descriptors
+  let name = "varve.access.v1.PrincipalAdded"
   guard let message = types.message(named: name) else { return law(false, "the message does not exist") }
   guard let json = try? JSONValue(parsing: String(decoding: bytes, as: UTF8.self)),
     let encoded = try? EventEncoder(types).encode(json, as: message)

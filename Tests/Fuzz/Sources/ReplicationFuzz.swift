@@ -30,12 +30,14 @@ let replicationFuzz = FuzzTarget(name: "replication") { bytes in
 
 private func readProbe(_ bytes: ByteBuffer) throws {
   let message = try ProbeMessage(serializedBytes: bytes)
-  let (value, ends) = (try Leadership(message.leadership), try [PartitionKey: Int64](message.highWatermarks))
+  let value = try Leadership(message.leadership)
+  let ends = try [PartitionKey: Int64](message.highWatermarks)
   law((try? Leadership(encoded: value.encoded())) == value, "stored again, it is another value")
   for node in value.roster.nodes { _ = (node.relayAddress, node.etcdEndpoint, node.etcdPeerURL) }
 
   // Its leader must be able to win an election, and to lead.
-  let (timing, now) = (ReplicationTiming(), SystemTime().monotonic)
+  let timing = ReplicationTiming()
+  let now = SystemTime().monotonic
   var election = Election(own: value.leader, known: value, timing: timing, now: now)
   guard election.takeOver() != nil, case .lead(let won, let absent) = election.swapped(.swapped, now: now)
   else {

@@ -7,7 +7,8 @@ import Identity
 
 /// Cookies, with and without a valid signature, and the metadata of identity providers.
 let signInFuzz = FuzzTarget(name: "sign-in") { bytes in
-  let (text, key) = (String(decoding: bytes, as: UTF8.self), ConsoleKey(SecretBytes(utf8: "key")))
+  let text = String(decoding: bytes, as: UTF8.self)
+  let key = ConsoleKey(SecretBytes(utf8: "key"))
   let endpoints = try? ProviderEndpoints(
     parsing: ByteBuffer(text), of: TrustedIssuer(discovering: "https://a.example"))
   law(endpoints?.keys.hasPrefix("https://") ?? true, "keys would be fetched without TLS")

@@ -32,7 +32,8 @@ let syncConnectionFuzz = FuzzTarget(name: "sync-connection") { bytes in
 private struct ConnectionLife {
   private static let limits = {
     var limits = ConnectionLimits()
-    (limits.backlogFrames, limits.rate.burst) = (4, 50)
+    limits.backlogFrames = 4
+    limits.rate.burst = 50
     return limits
   }()
 
@@ -40,7 +41,8 @@ private struct ConnectionLife {
   private var machine: ConnectionStateMachine
   private var work: ConnectionStateMachine.Work?
   private var isOver = false
-  private var (sent, begun) = (0, 0)
+  private var sent = 0
+  private var begun = 0
 
   init() { machine = ConnectionStateMachine(Self.limits, now: now) }
 

@@ -86,7 +86,9 @@ let webSocketHandshakeFuzz = FuzzTarget(name: "websocket-handshake") { bytes in
 }
 
 private func head(_ bytes: UnsafeRawBufferPointer, piece: Int) -> [String]? {
-  var (input, position, searched) = (ByteBuffer(), 0, 0)
+  var input = ByteBuffer()
+  var position = 0
+  var searched = 0
   do throws(WebSocketError) {
     while position < bytes.count {
       let end = min(position + max(piece, 1), bytes.count)

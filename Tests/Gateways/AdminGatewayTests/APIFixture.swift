@@ -106,7 +106,9 @@ struct APIFixture {
   let socket: SocketAddress
 
   static func with(isOpen: Bool = true, _ body: (APIFixture) async throws -> Void) async throws {
-    let (bench, folder, time) = (Bench(), try TemporaryFolder(), SystemTime())
+    let bench = Bench()
+    let folder = try TemporaryFolder()
+    let time = SystemTime()
     var access = LogAccess()
     access.anonymous = .manage
     access.grant(.read, to: "reader", token: "reader")

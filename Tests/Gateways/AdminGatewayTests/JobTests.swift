@@ -109,7 +109,8 @@ import Testing
       try await withLog(at: folder.path) { log in
         for entry in entries { try await AuditTopic.append(entry, to: log) }
         let partition = try log.partition(AuditTopic.partition)
-        var (request, read) = (ListRequest(limit: 4), [AuditEntry]())
+        var request = ListRequest(limit: 4)
+        var read = [AuditEntry]()
         repeat {
           let page = try AuditTopic.page(request, of: partition.extent()) {
             try partition.reader(from: .offset($0))

@@ -17,8 +17,10 @@ import Testing
 
   /// Reads the list in pages of one item, so that each item is a cursor once.
   private func names(filter: String, order: String) throws -> String {
-    var (request, names) = (ListRequest(limit: 1), [String]())
-    (request.filter, request.order) = (filter, order)
+    var request = ListRequest(limit: 1)
+    var names = [String]()
+    request.filter = filter
+    request.order = order
     repeat {
       let page = try Page(items, request, sortedBy: \.name)
       names += page.items.map(\.name)

@@ -5,7 +5,9 @@ import Testing
 @Suite("Limit on requests") struct RequestCountsTests {
   private static let limits: RateLimiter.Limits = {
     var limits = RateLimiter.Limits()
-    (limits.requestsMaximum, limits.windowSeconds, limits.refusalSeconds) = (2, 10, 60)
+    limits.requestsMaximum = 2
+    limits.windowSeconds = 10
+    limits.refusalSeconds = 60
     return limits
   }()
 

@@ -15,8 +15,10 @@ import Testing
       punch
   }
 
-  private static let (a, b) = (ByteBuffer("a"), ByteBuffer("b"))
-  private static let (old, new) = (ByteBuffer("user.old"), ByteBuffer("user.new"))
+  private static let a = ByteBuffer("a")
+  private static let b = ByteBuffer("b")
+  private static let old = ByteBuffer("user.old")
+  private static let new = ByteBuffer("user.new")
 
   private static func make(_ change: Change, of file: OpenedFile, in files: some FileOperations)
     async throws(FileOperationError)

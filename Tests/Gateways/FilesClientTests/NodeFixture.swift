@@ -122,7 +122,8 @@ final class NodeFixture: @unchecked Sendable {
   private static func write(_ content: String, _ user: String, _ folder: TemporaryFolder, mode: Int = 0o600)
     throws
   {
-    let (new, file) = (folder.url(".\(user).new"), folder.url("\(user).psk"))
+    let new = folder.url(".\(user).new")
+    let file = folder.url("\(user).psk")
     try Data(content.utf8).write(to: new)
     try FileManager.default.setAttributes([.posixPermissions: mode], ofItemAtPath: new.path)
     guard rename(new.path, file.path) == 0 else { throw CocoaError(.fileWriteUnknown) }

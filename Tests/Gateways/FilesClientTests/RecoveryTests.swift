@@ -77,7 +77,9 @@ import Testing
       _ call: @escaping @Sendable () async throws(FileOperationError) -> Void,
       afterRestart: () async throws -> Void = {}
     ) async throws {
-      let (loop, resume, isStalled) = (group.loops[1], ThreadSemaphore(), LockedValue(false))
+      let loop = group.loops[1]
+      let resume = ThreadSemaphore()
+      let isStalled = LockedValue(false)
       rival.hook.withLock {
         $0 = { current in
           guard current == step else { return }
@@ -201,7 +203,8 @@ import Testing
       let channel = try scene.node.channel()
       let other = try await scene.rival.open(scene.inode, .write, as: .root).handle
       var request = Wormfs_SetAttrRequest(AttributeChange(size: 0))
-      (request.ref.ino, request.request) = (scene.inode.rawValue, 1)
+      request.ref.ino = scene.inode.rawValue
+      request.request = 1
       for expected in ["", "theirs"] {
         try await scene.rival.write(ByteBuffer("theirs"), to: other, at: 0)
         _ = try await channel.unary(Wormfs_WormFSService.Methods.setAttr, request)
@@ -215,7 +218,8 @@ import Testing
     try await Scene.with { scene in
       try await scene.node.withClient("admin", { $0.keepalive = .milliseconds(200) }) { client in
         let handle = try await client.open(scene.inode, .write, as: .root).handle
-        let (writes, resume) = (LockedValue(0), ThreadSemaphore())
+        let writes = LockedValue(0)
+        let resume = ThreadSemaphore()
         scene.rival.hook.withLock {
           $0 = { step in
             guard step == .write else { return }
@@ -317,7 +321,8 @@ import Testing
   func sendsAChangeAgainOnlyIfThatHarmsNobody(truncates: Bool, theirs: String?) async throws {
     try await Scene.with { scene in
       try await prepareOld(scene)
-      let (client, handle) = (scene.client, try await scene.open())
+      let client = scene.client
+      let handle = try await scene.open()
       // The client has to learn the generation that its own flush gives the file.
       try await client.write(ByteBuffer("THE"), to: handle, at: 0)
       try await client.write(ByteBuffer("!"), to: handle, at: 15)
@@ -400,7 +405,8 @@ import Testing
 
   @Test func forgetsALockThatWasReleasedThroughAnotherHandle() async throws {
     try await Scene.with { scene in
-      let (first, second) = (try await scene.open(), try await scene.open())
+      let first = try await scene.open()
+      let second = try await scene.open()
       try await scene.client.lock(own, of: first, waits: false)
       try await scene.client.unlock(own.range, of: own.owner, of: second)
       try await scene.restart()
@@ -493,7 +499,8 @@ import Testing
   @Test(arguments: Change.allCases) func refusesAChangeDuringWhichLocksAreLost(_ change: Change) async throws
   {
     try await Scene.with { scene in
-      let (client, name) = (scene.client, ByteBuffer("data"))
+      let client = scene.client
+      let name = ByteBuffer("data")
       let node = NewNode(.file, mode: 0o644)
       let data = try await scene.rival.createAndOpen(node, as: name, in: .root, .write, as: .root)
       let inode = data.attributes.inode
@@ -540,7 +547,8 @@ import Testing
 
   @Test(.timeLimit(.minutes(10))) func aWaitForALockOutlastsAShutdownWithoutDelayingIt() async throws {
     try await Scene.with { scene in
-      let (handle, held) = (try await scene.open(), try await scene.take(Self.lock(of: 2)))
+      let handle = try await scene.open()
+      let held = try await scene.take(Self.lock(of: 2))
       let isWaiting = LockedValue(false)
       scene.rival.hook.withLock { $0 = { step in if step == .lock { isWaiting.withLock { $0 = true } } } }
       async let granted: Void = scene.client.lock(own, of: handle, waits: true)

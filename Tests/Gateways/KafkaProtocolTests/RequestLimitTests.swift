@@ -47,7 +47,13 @@ import Testing
       ),
     ]
     for (found, expected) in cases { #expect(found.hasPrefix(expected)) }
-    #expect(refusal(EndTxnRequest { ($0.producerID, $0.producerEpoch) = (.max, .max) }, 0).isEmpty)
+    #expect(
+      refusal(
+        EndTxnRequest {
+          $0.producerID = .max
+          $0.producerEpoch = .max
+        }, 0
+      ).isEmpty)
     #expect(refusal(groups(text("\u{e9}", 1024), 64), 0).isEmpty)
   }
 
@@ -68,7 +74,12 @@ import Testing
       $0.topics = commits.map { commit in
         OffsetCommitRequest.Topic {
           $0.name = commit.topic
-          $0.partitions = [.init { ($0.partition, $0.committedOffset) = (commit.partition, commit.offset) }]
+          $0.partitions = [
+            .init {
+              $0.partition = commit.partition
+              $0.committedOffset = commit.offset
+            }
+          ]
         }
       }
     }
@@ -79,7 +90,12 @@ import Testing
 
   @Test func aTopicIDIsOneTopicWhateverItsName() throws {
     let request = MetadataRequest {
-      $0.topics = ["a", "b"].map { name in .init { ($0.topicID, $0.name) = (UUID(high: 1, low: 1), name) } }
+      $0.topics = ["a", "b"].map { name in
+        .init {
+          $0.topicID = UUID(high: 1, low: 1)
+          $0.name = name
+        }
+      }
     }
     #expect(try received(request, 12).topics?.count == 1)
   }

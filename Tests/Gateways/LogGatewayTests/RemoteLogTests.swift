@@ -291,7 +291,8 @@ import Testing
       for name in ["jobs", "jobs.old", "secrets"] {
         try await fixture.log.createTopic(try TopicName(name), TopicSettings())
       }
-      let (jobs, secrets) = (PartitionID(try TopicName("jobs"), 0), PartitionID(try TopicName("secrets"), 0))
+      let jobs = PartitionID(try TopicName("jobs"), 0)
+      let secrets = PartitionID(try TopicName("secrets"), 0)
       try await fixture.remote(token: GatewayFixture.limitedToken) { remote in
         #expect(try await remote.topics().map(\.name.text) == ["jobs", "jobs.old"])
         _ = try await remote.append([record(nil, "a")], to: jobs)

@@ -22,7 +22,8 @@ import Testing
 
   @Test(arguments: Kind.allCases)
   func aLateReleaseLeavesTheNextLock(_ kind: Kind) async throws {
-    let (model, closed) = (ModelFileSystem(), ThreadSemaphore())
+    let model = ModelFileSystem()
+    let closed = ThreadSemaphore()
     model.hook.withLock {
       $0 = { step in
         if step == .close { closed.signal() }
@@ -53,7 +54,8 @@ import Testing
   }
 
   @Test func theLockOfAClosedFileIsNotReported() async throws {
-    let (model, releasing) = (ModelFileSystem(), ThreadSemaphore())
+    let model = ModelFileSystem()
+    let releasing = ThreadSemaphore()
     model.hook.withLock {
       $0 = { step in
         guard step == .unlock else { return }
@@ -67,7 +69,8 @@ import Testing
     try await MountedDirectory.with(model) { mounted in
       let reported = try await blocking { [path = mounted.path("file")] in
         let flags = O_CREAT | O_RDWR | O_CLOEXEC
-        let (observer, holder) = (open(path, flags, 0o600), open(path, flags, 0o600))
+        let observer = open(path, flags, 0o600)
+        let holder = open(path, flags, 0o600)
         defer { close(observer) }
         func reportedType() -> Int32 {
           var lock = flock(l_type: Int16(F_RDLCK), l_whence: 0, l_start: 0, l_len: 0, l_pid: 0)

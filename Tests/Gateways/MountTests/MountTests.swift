@@ -161,7 +161,8 @@ import Testing
   }
 
   @Test func closeWaitsForTheFlushOfAnotherDescriptor() async throws {
-    let (flushes, gate) = (LockedValue(0), AsyncSemaphore(permits: 0))
+    let flushes = LockedValue(0)
+    let gate = AsyncSemaphore(permits: 0)
     let files = InterceptedFileSystem(ModelFileSystem()) { operation throws(FileOperationError) in
       guard operation == .flush else { return }
       let isFirst = flushes.withLock { count in
@@ -188,7 +189,8 @@ import Testing
 
   /// All loops execute as many slow requests as they may; those that need not wait go on.
   @Test func slowRequestsDelayNoOthers() async throws {
-    let (reads, gate) = (LockedValue(0), AsyncSemaphore(permits: 0))
+    let reads = LockedValue(0)
+    let gate = AsyncSemaphore(permits: 0)
     let files = InterceptedFileSystem(ModelFileSystem()) { operation throws(FileOperationError) in
       guard operation == .read else { return }
       reads.withLock { $0 += 1 }

@@ -36,7 +36,8 @@ import Testing
   static func list(
     _ store: any BlobStore, storedBefore moment: Timestamp = Timestamp(nanoseconds: .max)
   ) async throws -> [BlobName] {
-    var (found, next): ([BlobName], String?) = ([], nil)
+    var found: [BlobName] = []
+    var next: String? = nil
     repeat {
       let page = try await store.list(storedBefore: moment, from: next)
       found += page.blobs
@@ -86,9 +87,8 @@ import Testing
     for kept in [blob, other] { try await store.remove(kept) }
 
     // Concurrent uploads of one blob are possible until the first has finished.
-    var (first, second) = (
-      try #require(try await store.begin(blob, bytes: 3)), try #require(try await store.begin(blob, bytes: 3))
-    )
+    var first = try #require(try await store.begin(blob, bytes: 3))
+    var second = try #require(try await store.begin(blob, bytes: 3))
     try await first.write(ByteBuffer("one"))
     try await second.write(ByteBuffer("two"))
     #expect(try await store.content(of: blob) == nil, "nothing is to be seen before the end")

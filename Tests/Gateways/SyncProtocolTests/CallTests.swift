@@ -62,7 +62,11 @@ import Testing
     let invitation = hex("a26a6d61696c626f785f6964616d677061796c6f61646170")
     #expect(
       try PeerCall(method: "fed.invitation", parameters: invitation)
-        == .forwardInvitation(.init { ($0.mailbox, $0.payload) = ("m", "p") }))
+        == .forwardInvitation(
+          .init {
+            $0.mailbox = "m"
+            $0.payload = "p"
+          }))
     for method in ["subscribe", "pull"] {
       #expect(throws: Never.self) { try PeerCall(method: method, parameters: hex("a16673706163657380")) }
     }

@@ -8,12 +8,29 @@ import Testing
 
   @Test func encodesResponses() {
     let subscribed = SubscribeResult {
-      $0.spaces = [.init { ($0.id, $0.cursor, $0.keyGeneration, $0.rewrapEpoch) = (space, 42, 3, 2) }]
+      $0.spaces = [
+        .init {
+          $0.id = space
+          $0.cursor = 42
+          $0.keyGeneration = 3
+          $0.rewrapEpoch = 2
+        }
+      ]
     }
     #expect(ByteBuffer.response(id: "rpc-1", subscribed).hex == KnownFrames.subscribeResult)
-    let refused = SubscribeResult { $0.errors = [.init { ($0.space, $0.error) = (space, .forbidden) }] }
+    let refused = SubscribeResult {
+      $0.errors = [
+        .init {
+          $0.space = space
+          $0.error = .forbidden
+        }
+      ]
+    }
     #expect(ByteBuffer.response(id: "rpc-1", refused).hex == KnownFrames.subscribeRefusal)
-    let pushed = PushResult { ($0.isOK, $0.cursor) = (true, 1) }
+    let pushed = PushResult {
+      $0.isOK = true
+      $0.cursor = 1
+    }
     #expect(ByteBuffer.response(id: "rpc-2", pushed).hex == KnownFrames.pushResult)
     let conflict = PushResult { $0.error = .conflict }
     #expect(ByteBuffer.response(id: "rpc-3", conflict).hex == KnownFrames.pushConflict)
@@ -23,22 +40,42 @@ import Testing
   }
 
   @Test func encodesPullChunks() {
-    let begin = PullBegin { ($0.space, $0.cursor, $0.keyGeneration) = (space, 1, 1) }
+    let begin = PullBegin {
+      $0.space = space
+      $0.cursor = 1
+      $0.keyGeneration = 1
+    }
     #expect(ByteBuffer.chunk(id: "rpc-4", begin).hex == KnownFrames.pullBegin)
     var pulled = PulledRecord { $0.space = space }
-    (pulled.record.id, pulled.record.blob, pulled.record.cursor) = (record, hex("010203"), 1)
+    pulled.record.id = record
+    pulled.record.blob = hex("010203")
+    pulled.record.cursor = 1
     #expect(ByteBuffer.chunk(id: "rpc-4", pulled).hex == KnownFrames.pulledRecord)
-    (pulled.record.blob, pulled.record.cursor, pulled.record.isDeleted) = (nil, 2, true)
+    pulled.record.blob = nil
+    pulled.record.cursor = 2
+    pulled.record.isDeleted = true
     #expect(ByteBuffer.chunk(id: "rpc-4", pulled).hex == KnownFrames.pulledDeletion)
-    let commit = PullCommit { ($0.space, $0.cursor, $0.count) = (space, 1, 1) }
+    let commit = PullCommit {
+      $0.space = space
+      $0.cursor = 1
+      $0.count = 1
+    }
     #expect(ByteBuffer.chunk(id: "rpc-4", commit).hex == KnownFrames.pullCommit)
   }
 
   @Test func encodesNotifications() {
     #expect(ByteBuffer.keepaliveFrame.hex == KnownFrames.keepalive)
     let records = RecordsNotification {
-      ($0.space, $0.previous, $0.cursor) = (space, 76, 77)
-      $0.records = [.init { ($0.id, $0.blob, $0.cursor) = (record, hex("070809"), 77) }]
+      $0.space = space
+      $0.previous = 76
+      $0.cursor = 77
+      $0.records = [
+        .init {
+          $0.id = record
+          $0.blob = hex("070809")
+          $0.cursor = 77
+        }
+      ]
     }
     #expect(ByteBuffer.notification(records).hex == KnownFrames.records)
     #expect(ByteBuffer.notification(InvitationNotification()).hex == KnownFrames.invitation)
@@ -59,10 +96,20 @@ import Testing
     let subscribe = SubscribeCall { $0.spaces = [.init { $0.id = space }] }
     #expect(try call(KnownFrames.subscribe) == .subscribe(subscribe))
     var push = PushCall { $0.space = space }
-    push.changes = [.init { ($0.id, $0.blob) = (record, hex("010203")) }]
+    push.changes = [
+      .init {
+        $0.id = record
+        $0.blob = hex("010203")
+      }
+    ]
     #expect(try call(KnownFrames.push) == .push(push))
     #expect(try sorted(.request(id: "rpc-2", push)).hex == KnownFrames.push)
-    push.changes = [.init { ($0.id, $0.expectedCursor) = (record, 1) }]
+    push.changes = [
+      .init {
+        $0.id = record
+        $0.expectedCursor = 1
+      }
+    ]
     #expect(try call(KnownFrames.pushDeletion) == .push(push))
   }
 

@@ -19,12 +19,19 @@ import Testing
     let everyByte = ByteBuffer(Array(0...255) as [UInt8])
     for blob in [nil, ByteBuffer(), everyByte] {
       for cursor in [0, 1, Int64.max] {
-        let sent = SyncRecord { ($0.id, $0.blob, $0.cursor) = (record, blob, SpaceCursor(cursor)) }
+        let sent = SyncRecord {
+          $0.id = record
+          $0.blob = blob
+          $0.cursor = SpaceCursor(cursor)
+        }
         let read = try roundTrip(sent)
         #expect(read == sent && read.blob == blob && !read.isDeleted)
       }
     }
-    let deleted = SyncRecord { ($0.id, $0.isDeleted) = (record, true) }
+    let deleted = SyncRecord {
+      $0.id = record
+      $0.isDeleted = true
+    }
     #expect(try roundTrip(deleted).isDeleted)
   }
 

@@ -45,7 +45,10 @@ struct CallSample: Sendable, CustomTestStringConvertible {
 enum Samples {
   private static let bytes = ByteBuffer([1, 2, 3] as [UInt8])
   private static let entry = MembershipEntry {
-    ($0.sequence, $0.previousHash, $0.entryHash, $0.payload) = (2, bytes, bytes, bytes)
+    $0.sequence = 2
+    $0.previousHash = bytes
+    $0.entryHash = bytes
+    $0.payload = bytes
   }
 
   static let calls = [
@@ -72,13 +75,27 @@ enum Samples {
   static let messages = [
     Sample(
       SubscribeCall {
-        $0.spaces = [.init { ($0.since, $0.ucan, $0.token, $0.presence) = (1547, "u", "t", true) }]
+        $0.spaces = [
+          .init {
+            $0.since = 1547
+            $0.ucan = "u"
+            $0.token = "t"
+            $0.presence = true
+          }
+        ]
       }),
     Sample(
       SubscribeResult {
         $0.spaces = [
           .init {
-            ($0.rewrapEpoch, $0.token, $0.peers) = (2, "t", [.init { ($0.peer, $0.data) = ("p", bytes) }])
+            $0.rewrapEpoch = 2
+            $0.token = "t"
+            $0.peers = [
+              .init {
+                $0.peer = "p"
+                $0.data = bytes
+              }
+            ]
           },
           .init { $0.cursor = 9 },
         ]
@@ -89,16 +106,44 @@ enum Samples {
       PushCall {
         $0.ucan = "u"
         $0.changes = [
-          .init { ($0.id, $0.blob, $0.dek) = ("r", bytes, bytes) }, .init { $0.expectedCursor = 7 },
+          .init {
+            $0.id = "r"
+            $0.blob = bytes
+            $0.dek = bytes
+          }, .init { $0.expectedCursor = 7 },
         ]
       }),
-    Sample(PushResult { ($0.isOK, $0.cursor) = (true, 8) }), Sample(PushResult { $0.error = .conflict }),
-    Sample(PullCall { $0.spaces = [.init { ($0.since, $0.ucan) = (5, "u") }] }),
+    Sample(
+      PushResult {
+        $0.isOK = true
+        $0.cursor = 8
+      }), Sample(PushResult { $0.error = .conflict }),
+    Sample(
+      PullCall {
+        $0.spaces = [
+          .init {
+            $0.since = 5
+            $0.ucan = "u"
+          }
+        ]
+      }),
     Sample(PullResult { $0.chunks = 3 }),
     Sample(PullBegin { $0.rewrapEpoch = 2 }), Sample(PullCommit { $0.count = 1 }),
-    Sample(PulledRecord { ($0.space, $0.record) = ("s", SyncRecord { ($0.blob, $0.dek) = (bytes, bytes) }) }),
+    Sample(
+      PulledRecord {
+        $0.space = "s"
+        $0.record = SyncRecord {
+          $0.blob = bytes
+          $0.dek = bytes
+        }
+      }),
     Sample(PulledMembership { $0.entries = [entry] }),
-    Sample(PulledFile { ($0.size, $0.dek, $0.isDeleted) = (2_048_576, bytes, true) }),
+    Sample(
+      PulledFile {
+        $0.size = 2_048_576
+        $0.dek = bytes
+        $0.isDeleted = true
+      }),
     Sample(AuthenticationNotification { $0.token = "t" }), Sample(RefreshTokenCall { $0.token = "t" }),
     Sample(RefreshTokenCall.Result(refusal: "token identity mismatch")),
     Sample(
@@ -109,26 +154,55 @@ enum Samples {
     Sample(MembershipNotification { $0.entries = [entry, MembershipEntry()] }),
     Sample(
       FilesNotification {
-        $0.files = [.init { ($0.size, $0.dek) = (1, bytes) }, .init { $0.isDeleted = true }]
+        $0.files = [
+          .init {
+            $0.size = 1
+            $0.dek = bytes
+          }, .init { $0.isDeleted = true },
+        ]
       }),
     Sample(RevocationNotification()), Sample(InvitationNotification()), Sample(EmptyResult()),
-    Sample(AppendMemberCall { ($0.ucan, $0.previousHash) = ("u", bytes) }),
-    Sample(AppendMemberCall.Result { ($0.sequence, $0.metadataVersion) = (11, 9) }),
+    Sample(
+      AppendMemberCall {
+        $0.ucan = "u"
+        $0.previousHash = bytes
+      }),
+    Sample(
+      AppendMemberCall.Result {
+        $0.sequence = 11
+        $0.metadataVersion = 9
+      }),
     Sample(ListMembersCall { $0.since = 2 }),
-    Sample(ListMembersCall.Result { ($0.entries, $0.hasMore) = ([entry], true) }),
+    Sample(
+      ListMembersCall.Result {
+        $0.entries = [entry]
+        $0.hasMore = true
+      }),
     Sample(RevokeCall { $0.ucan = "u" }),
     Sample(CreateSpaceCall { $0.rootPublicKey = bytes }), Sample(CreateSpaceCall.Result()),
     Sample(BeginEpochCall { $0.setsMinimum = true }), Sample(BeginEpochCall.Result { $0.epoch = 2 }),
     Sample(CompleteEpochCall { $0.epoch = 2 }), Sample(ListRecordKeysCall { $0.since = 2 }),
     Sample(ListFileKeysCall { $0.since = 2 }), Sample(RecordKey { $0.cursor = 6 }),
     Sample(FileKey { $0.cursor = 8 }),
-    Sample(ListRecordKeysCall.Result { ($0.chunks, $0.keys) = (1, [RecordKey()]) }),
-    Sample(ListFileKeysCall.Result { ($0.chunks, $0.keys) = (1, [FileKey()]) }),
+    Sample(
+      ListRecordKeysCall.Result {
+        $0.chunks = 1
+        $0.keys = [RecordKey()]
+      }),
+    Sample(
+      ListFileKeysCall.Result {
+        $0.chunks = 1
+        $0.keys = [FileKey()]
+      }),
     Sample(RewrapRecordKeysCall { $0.keys = [RewrappedKey { $0.dek = bytes }] }),
     Sample(RewrapFileKeysCall { $0.keys = [RewrappedKey()] }), Sample(RewrapResult { $0.count = 4 }),
     Sample(CreateInvitationCall { $0.server = "peer.example.com" }),
     Sample(Invitation { $0.created = "now" }),
-    Sample(ListInvitationsCall { ($0.limit, $0.after) = (5, "i") }),
+    Sample(
+      ListInvitationsCall {
+        $0.limit = 5
+        $0.after = "i"
+      }),
     Sample(ListInvitationsCall.Result { $0.invitations = [Invitation()] }),
     Sample(GetInvitationCall { $0.id = "i" }),
     Sample(DeleteInvitationCall { $0.id = "i" }), Sample(ForwardInvitationCall { $0.mailbox = "m" }),

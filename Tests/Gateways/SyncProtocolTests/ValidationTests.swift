@@ -18,7 +18,10 @@ import Testing
   }
 
   private func change(_ id: String, bytes: Int? = nil) -> PushCall.Change {
-    PushCall.Change { ($0.id, $0.blob) = (id, bytes.map { ByteBuffer(repeating: 0, count: $0) }) }
+    PushCall.Change {
+      $0.id = id
+      $0.blob = bytes.map { ByteBuffer(repeating: 0, count: $0) }
+    }
   }
 
   @Test(
@@ -44,7 +47,10 @@ import Testing
     #expect(refusal([change("x"), change(record, bytes: limit + 1)]) == .badRequest)
     let blob = ByteBuffer(repeating: 0, count: limit)
     let changes = (0...SyncLimits.pushedBytesMaximum / limit).map { index in
-      PushCall.Change { ($0.id, $0.blob) = (UUID(high: 7, low: UInt64(index)).text(), blob) }
+      PushCall.Change {
+        $0.id = UUID(high: 7, low: UInt64(index)).text()
+        $0.blob = blob
+      }
     }
     #expect(refusal(Array(changes.dropLast())) == nil)
     #expect(refusal(changes) == .payloadTooLarge)
@@ -80,7 +86,10 @@ import Testing
     let key = try P256.PrivateKey().publicKey
     var compressed = ByteBuffer()
     compressed.append(key.compressed)
-    let good = CreateSpaceCall { ($0.id, $0.rootPublicKey) = (record, compressed) }
+    let good = CreateSpaceCall {
+      $0.id = record
+      $0.rootPublicKey = compressed
+    }
     #expect(try good.checked().rootKey == key && good.checked().id.description == record)
     for id in ["", "x", "91aea6a5-3055-5776-9d48-fadcaaf82a17"] {
       var call = good
@@ -100,7 +109,10 @@ import Testing
 
   @Test func membershipEntryRequiresPayloadHash() throws {
     let hash = hex("239f59ed55e737c77147cf55ad0c1b030b6d7ee748a7426952f9b852d5a935e5")
-    var call = AppendMemberCall { ($0.entryHash, $0.payload) = (hash, ByteBuffer("payload")) }
+    var call = AppendMemberCall {
+      $0.entryHash = hash
+      $0.payload = ByteBuffer("payload")
+    }
     #expect(throws: Never.self) { try call.check() }
     call.payload = ByteBuffer("Payload")
     #expect(throws: RPCError.self) { try call.check() }
@@ -119,8 +131,14 @@ import Testing
   @Test func invitationRequiresMailboxAndShortPayload() {
     func refusal(_ mailbox: String, _ payload: String) -> RPCError? {
       do throws(RPCError) {
-        try CreateInvitationCall { ($0.mailbox, $0.payload) = (mailbox, payload) }.check()
-        try ForwardInvitationCall { ($0.mailbox, $0.payload) = (mailbox, payload) }.check()
+        try CreateInvitationCall {
+          $0.mailbox = mailbox
+          $0.payload = payload
+        }.check()
+        try ForwardInvitationCall {
+          $0.mailbox = mailbox
+          $0.payload = payload
+        }.check()
         return nil
       } catch {
         return error
@@ -141,7 +159,12 @@ import Testing
   @Test func rewrapRequiresUUIDsAndKeysOf44Bytes() throws {
     let dek = ByteBuffer(repeating: 0, count: 44)
     func refusal(_ id: String, _ dek: ByteBuffer) -> [ErrorCode?] {
-      let keys = [RewrappedKey { ($0.id, $0.dek) = (id, dek) }]
+      let keys = [
+        RewrappedKey {
+          $0.id = id
+          $0.dek = dek
+        }
+      ]
       return [
         code { () throws(RPCError) in _ = try RewrapRecordKeysCall { $0.keys = keys }.checkedKeys() },
         code { () throws(RPCError) in _ = try RewrapFileKeysCall { $0.keys = keys }.checkedKeys() },
@@ -165,11 +188,27 @@ import Testing
 
   @Test func limitsPresenceAndEventSize() {
     func data(_ count: Int) -> ByteBuffer { ByteBuffer(repeating: 0, count: count) }
-    #expect(SetPresenceNotification { ($0.space, $0.data) = ("s", data(1024)) }.isAcceptable)
-    #expect(!SetPresenceNotification { ($0.space, $0.data) = ("s", data(1025)) }.isAcceptable)
+    #expect(
+      SetPresenceNotification {
+        $0.space = "s"
+        $0.data = data(1024)
+      }.isAcceptable)
+    #expect(
+      !SetPresenceNotification {
+        $0.space = "s"
+        $0.data = data(1025)
+      }.isAcceptable)
     #expect(!SetPresenceNotification().isAcceptable)
-    #expect(SendEventNotification { ($0.space, $0.data) = ("s", data(4096)) }.isAcceptable)
-    #expect(!SendEventNotification { ($0.space, $0.data) = ("s", data(4097)) }.isAcceptable)
+    #expect(
+      SendEventNotification {
+        $0.space = "s"
+        $0.data = data(4096)
+      }.isAcceptable)
+    #expect(
+      !SendEventNotification {
+        $0.space = "s"
+        $0.data = data(4097)
+      }.isAcceptable)
   }
 
   @Test func invitationPageSizeHasDefaultAndLimit() {

@@ -11,8 +11,10 @@ struct ProjectionRightsTests {
       "changes.shop.orders": ["orders", "payments"], "changes.files.files": ["files"],
       "changes.totals.days": ["changes.shop.orders"],
     ]
-    var (access, principal) = (LogAccess(), Principal(permission, name: "anna", token: "secret"))
-    (principal.topics, principal.projections) = (topics, ProjectionGrants(grants))
+    var access = LogAccess()
+    var principal = Principal(permission, name: "anna", token: "secret")
+    principal.topics = topics
+    principal.projections = ProjectionGrants(grants)
     access.reserved.topics = ["files"]
     access.changeSources = { sources[$0] }
     access.add(principal)
@@ -40,9 +42,10 @@ struct ProjectionRightsTests {
   }
 
   @Test func aChangeTopicHasTheRightsOfItsTable() throws {
-    let (shop, files, totals, ordinary) = (
-      "changes.shop.orders", "changes.files.files", "changes.totals.days", "changes.own.topic"
-    )
+    let shop = "changes.shop.orders"
+    let files = "changes.files.files"
+    let totals = "changes.totals.days"
+    let ordinary = "changes.own.topic"
     let cases: [(LogAccess.Rights, [String])] = [
       (try rights(.manage), [shop, totals, ordinary]),
       (try rights(.node), [shop, files, totals, ordinary]),

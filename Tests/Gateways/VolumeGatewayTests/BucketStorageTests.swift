@@ -14,7 +14,8 @@ import VolumeProtocol
     _ changes: [String: String] = [:], type: String = "s3"
   ) throws(StorageConfigurationError) -> Bucket.Configuration {
     var backend = MasterPb_StorageBackend()
-    (backend.type, backend.id) = (type, "cold")
+    backend.type = type
+    backend.id = "cold"
     backend.properties = Self.settings.merging(changes) { $1 }
     return try BucketStorages.configuration(backend)
   }

@@ -7,12 +7,17 @@ import VolumeProtocol
 @Suite struct S3InterfaceTests {
   @Test func addressesBucketsByHostWhereServicesRequireIt() throws {
     var remote = RemotePb_RemoteConf()
-    (remote.type, remote.aliyunEndpoint, remote.aliyunRegion) = ("aliyun", "oss.example", "cn")
-    (remote.aliyunAccessKey, remote.aliyunSecretKey) = ("id", "secret")
+    remote.type = "aliyun"
+    remote.aliyunEndpoint = "oss.example"
+    remote.aliyunRegion = "cn"
+    remote.aliyunAccessKey = "id"
+    remote.aliyunSecretKey = "secret"
     let aliyun = try S3Interface(remote)
     #expect(!aliyun.isInPath && aliyun.endpoint == "oss.example" && aliyun.region == "cn")
     #expect(aliyun.keyID == "id" && aliyun.secret == "secret")
-    (remote.type, remote.baiduEndpoint, remote.baiduRegion) = ("baidu", "bos.example", "bj")
+    remote.type = "baidu"
+    remote.baiduEndpoint = "bos.example"
+    remote.baiduRegion = "bj"
     let baidu = try S3Interface(remote)
     #expect(!baidu.isInPath && baidu.endpoint == "bos.example" && baidu.region == "bj" && baidu.keyID.isEmpty)
   }

@@ -78,8 +78,12 @@ import Testing
     isCompressed: Bool = false, isManifest: Bool = false
   ) throws(RequestError) -> UploadedNeedle {
     var file = UploadedFile()
-    (file.data, file.name, file.declaredType, file.isPart) = (data, name, type, isPart)
-    (file.expectedDigest, file.isCompressed) = (digest, isCompressed)
+    file.data = data
+    file.name = name
+    file.declaredType = type
+    file.isPart = isPart
+    file.expectedDigest = digest
+    file.isCompressed = isCompressed
     var options = UploadOptions(lastModified: 1_700_000_000)
     options.isChunkManifest = isManifest
     return try UploadedNeedle(file, options, id: 1, cookie: 2)
@@ -115,7 +119,8 @@ import Testing
   }
 
   @Test func digestIsThatOfUncompressedFile() throws {
-    let (hello, plain) = ("XUFAKrxLKna5cZ2REBfFkg==", ByteBuffer("hello"))
+    let hello = "XUFAKrxLKna5cZ2REBfFkg=="
+    let plain = ByteBuffer("hello")
     #expect(try needle("x", "", digest: hello).digest == hello)
     let compressed = try ContentEncoder.encode(plain, as: .gzip)
     let upload = try needle("x", "", compressed, digest: hello, isCompressed: true)
@@ -142,8 +147,11 @@ import Testing
     #expect(
       GzipContent.expand(upload.needle.data, bytesMaximum: 1 << 20) == text
         && GzipContent.isGzip(upload.needle.data))
-    var (file, options) = (UploadedFile(), UploadOptions(lastModified: 1))
-    (file.data, file.declaredType, options.isReplica) = (text, "text/plain", true)
+    var file = UploadedFile()
+    var options = UploadOptions(lastModified: 1)
+    file.data = text
+    file.declaredType = "text/plain"
+    options.isReplica = true
     #expect(try UploadedNeedle(file, options, id: 1, cookie: 2).needle.data == text)
   }
 
@@ -155,8 +163,10 @@ import Testing
     var turned = ByteBuffer([0xff, 0xd8])
     turned.append(try Hex.decode("ffe100224578696600004d4d002a00000008000101120003000000010006000000000000"))
     turned.append(photograph.slice(from: 2, count: photograph.count - 2))
-    var (file, options) = (UploadedFile(), UploadOptions(lastModified: 1))
-    (file.data, file.declaredType) = (turned, "image/jpeg")
+    var file = UploadedFile()
+    var options = UploadOptions(lastModified: 1)
+    file.data = turned
+    file.declaredType = "image/jpeg"
     #expect(try UploadedNeedle(file, options, id: 1, cookie: 2).needle.data == turned)
     options.fixesOrientation = true
     let upright = try UploadedNeedle(file, options, id: 1, cookie: 2).needle.data
@@ -167,7 +177,8 @@ import Testing
 
   @Test func limitsDecompressedLength() throws {
     var file = UploadedFile()
-    (file.data, file.isCompressed) = (try ContentEncoder.encode(ByteBuffer("hello"), as: .gzip), true)
+    file.data = try ContentEncoder.encode(ByteBuffer("hello"), as: .gzip)
+    file.isCompressed = true
     #expect(GzipContent.expand(file.data, bytesMaximum: 4) == nil)
     var options = UploadOptions(lastModified: 1)
     options.expandedBytesMaximum = 5
@@ -211,7 +222,8 @@ import Testing
 
   @Test func fieldsOfRequestAreParsedAlike() throws {
     for text in [MediaTypes.unknown, "text/plain; charset=utf-8"] {
-      let (type, other) = (try MediaTypeField(of: ["Content-Type": text]), try MediaTypeField(text))
+      let type = try MediaTypeField(of: ["Content-Type": text])
+      let other = try MediaTypeField(text)
       #expect(type.text == text && type.essence == other.essence && type.boundary == other.boundary)
     }
     #expect(try MediaTypeField(of: HTTPFields()).isForm)

@@ -17,7 +17,9 @@ import Testing
       _ name: String, _ permission: LogAccess.Permission, topics: [String]? = nil, names: [String]? = nil
     ) {
       var grant = Principal(permission, name: name, token: name)
-      (grant.topics, grant.groups, grant.transactionalIDs) = (topics, names, names)
+      grant.topics = topics
+      grant.groups = names
+      grant.transactionalIDs = names
       access.add(grant)
     }
     add("reader", .read)
@@ -34,8 +36,10 @@ import Testing
   }
 
   @Test func namesOfIssuersDifferByTheirBytes() {
-    var (access, principal) = (LogAccess(), Principal(.read, name: "kate"))
-    (principal.subject, principal.certificate) = ("Kate", "CN=Kate")
+    var access = LogAccess()
+    var principal = Principal(.read, name: "kate")
+    principal.subject = "Kate"
+    principal.certificate = "CN=Kate"
     access.add(principal)
     #expect(access.rights(ofSubject: "Kate") != nil && access.rights(ofCertificate: ["CN=Kate"]) != nil)
     #expect(access.rights(ofSubject: "\u{212a}ate") == nil)
@@ -173,7 +177,8 @@ import Testing
       #expect(denial == expected, "\(user): \(id) in \(topic)")
     }
     // A user with many IDs displaces only the oldest of its own.
-    let (writer, narrow) = (try rights("writer", access), try rights("narrow", access))
+    let writer = try rights("writer", access)
+    let narrow = try rights("narrow", access)
     await narrow.claim(.group("old"))
     for id in Int64(100)..<300 {
       time.advance(by: .seconds(1))
@@ -206,7 +211,9 @@ import Testing
   }
 
   @Test func ownersOutlastARestartUntilTheyStopUsingAName() async throws {
-    let (fixture, time, group) = (try LogFixture(), ManualTime(), LogResource.group("billing"))
+    let fixture = try LogFixture()
+    let time = ManualTime()
+    let group = LogResource.group("billing")
     func start(_ access: LogAccess = Self.access(), _ body: (LogAccess) async throws -> Void) async throws {
       var access = access
       access.owners = ResourceOwners(time: time)

@@ -20,7 +20,8 @@ import Testing
     #expect(anonymous.account == nil)
     access.principals.replace(.log, with: [token("anna", "1"), token("ben", "2")])
     #expect(anonymous.account == "")
-    let (anna, ben) = (try #require(access.rights(ofToken: "1")), try #require(access.rights(ofToken: "2")))
+    let anna = try #require(access.rights(ofToken: "1"))
+    let ben = try #require(access.rights(ofToken: "2"))
     // The name comes back with another token in the same change.
     access.principals.replace(.log, with: [token("anna", "3"), token("ben", "2")])
     #expect(anna.isRevoked && !ben.isRevoked && access.rights(ofToken: "1") == nil)

@@ -41,7 +41,8 @@ import Testing
 
   @Test func markBeginsOneTimelineOfItsTopic() async throws {
     let fixture = try LogFixture()
-    let (marked, other) = (try TopicName("marked"), try TopicName("other"))
+    let marked = try TopicName("marked")
+    let other = try TopicName("other")
     try await fixture.withLog { log in
       for name in [marked, other] { try await log.createTopic(name).partitions[0].append(Record("kept")) }
     }

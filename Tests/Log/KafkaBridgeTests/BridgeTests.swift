@@ -88,7 +88,8 @@ import Testing
     try await BridgeFixture.with { fixture in
       let topic = try await fixture.create("shared")
       try await topic.partitions[0].append([Record("l", "local 1")])
-      let (outbound, inbound) = (fixture.bridge(.out, ["shared"]), fixture.bridge(.in, ["shared"]))
+      let outbound = fixture.bridge(.out, ["shared"])
+      let inbound = fixture.bridge(.in, ["shared"])
       try await fixture.run(outbound)
       // The local topic has records already, so an operator decides where to begin.
       try await fixture.run(inbound)
@@ -315,7 +316,8 @@ import Testing
         ? try await fixture.remoteRecords(BridgeNames.positions).last?.record.text
         : try await fixture.localRecords("before").last?.record.header(BridgeNames.position)
       var position = try #require(stored.flatMap { BridgePosition(parsing: ByteBuffer($0)) })
-      (position.topicID, position.target) = (nil, 0)
+      position.topicID = nil
+      position.target = 0
 
       try await write(["a", "new", "newer", "newest"], to: "after")
       let bridge = fixture.bridge(direction, ["after"])

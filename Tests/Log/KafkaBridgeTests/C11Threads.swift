@@ -3,7 +3,8 @@
 #if DEBUG
   import Glibc
 
-  private let (success, failure): (CInt, CInt) = (0, 2)
+  private let success: CInt = 0
+  private let failure: CInt = 2
 
   @_cdecl("thrd_create")
   public func startC11Thread(

@@ -56,7 +56,8 @@ private final class SimulatedCluster: @unchecked Sendable {
     _ request: Int16, _ errors: [rd_kafka_resp_err_t], expecting outcome: Outcome,
     at location: SourceLocation = #_sourceLocation
   ) async throws {
-    let (cluster, warnings) = (try SimulatedCluster(), MemorySink())
+    let cluster = try SimulatedCluster()
+    let warnings = MemorySink()
     let logging = try LoggingPipeline(sink: warnings, levels: LogLevels(.warning))
     var settings = cluster.settings
     settings.logger = logging.logger("kafka")

@@ -51,7 +51,8 @@ import Testing
   }
 
   @Test func aResponseOrATransactionKeepsTheLeader() {
-    var (polled, written) = (election(on: 1), election(on: 1))
+    var polled = election(on: 1)
+    var written = election(on: 1)
     polled.heardFromLeader(now: at(5))
     written.noteHeartbeat(successor: peers[2], now: at(7))
     #expect([firstCampaign(of: polled), firstCampaign(of: written)] == [7, 9])

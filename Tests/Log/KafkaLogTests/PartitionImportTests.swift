@@ -98,7 +98,8 @@ import Testing
   }
 
   @Test(arguments: 0..<5) func largeRecordsAreSplitAndReturnFromAnyOffset(start: Int) throws {
-    let (long, header) = (bytes(parts: 2), RecordHeader(key: "ce_type", value: ByteBuffer("type")))
+    let long = bytes(parts: 2)
+    let header = RecordHeader(key: "ce_type", value: ByteBuffer("type"))
     let batches = try batches(of: [
       Record(key: long, value: nil), Record(key: bytes(parts: 1), value: ByteBuffer()),
       Record(value: nil, headers: [RecordHeader(key: "long", value: long)]),
@@ -187,7 +188,8 @@ import Testing
     var (records, bounds) = try export([try batch(0..<3), try batch(3..<5)])
     let start = try PartitionImport.start(id, from: local(end: 0), to: bounds, isOutdated: false)
     guard case .read(var reader) = start else { throw ReplicationError("not readable") }
-    (bounds.first, bounds.kafkaFirst) = (3, records[3].offset)
+    bounds.first = 3
+    bounds.kafkaFirst = records[3].offset
     #expect(throws: PartitionImport.Overtaken.self) { try reader.take(records[3], bounds) }
   }
 

@@ -37,7 +37,8 @@ enum Harm: CaseIterable {
   private let directory = TestCluster.path / "events-0"
 
   init() throws {
-    (events, other) = (PartitionID(try TopicName("events"), 0), PartitionID(try TopicName("other"), 0))
+    events = PartitionID(try TopicName("events"), 0)
+    other = PartitionID(try TopicName("other"), 0)
   }
 
   /// Eight of these records fill a segment.
@@ -115,7 +116,8 @@ enum Harm: CaseIterable {
       let expected = try await contents(of: log)
       try await cluster.stopAll(isClean: isClean)
 
-      let (disks, value) = (cluster.disks, cluster.store.value.withLock { $0 })
+      let disks = cluster.disks
+      let value = cluster.store.value.withLock { $0 }
       let folders = [TestCluster.path, directory, TestCluster.path / "__varve-0"]
       let paths = try folders.flatMap { folder in try disks[1].list(folder).map { folder / $0.name } }
       #expect(paths.count > 20)
@@ -168,7 +170,8 @@ enum Harm: CaseIterable {
       try await cluster.waitUntilEqual()
       try await cluster.stopAll(isClean: true)
 
-      let (files, first) = (cluster.disks[1], directory / SegmentFileName.name(0, .log))
+      let files = cluster.disks[1]
+      let first = directory / SegmentFileName.name(0, .log)
       let outdated = [
         "old epochs": [TestCluster.path / "replica", TestCluster.path / "leader-epochs"],
         "not compacted": [first],

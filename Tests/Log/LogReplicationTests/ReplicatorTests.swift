@@ -20,7 +20,8 @@ import Testing
     try await TestCluster.with(3) { cluster in
       let log = cluster[0].log
       var settings = TopicSettings()
-      (settings.partitions, settings.segmentBytes) = (3, TopicSettings.segmentBytesMinimum)
+      settings.partitions = 3
+      settings.segmentBytes = TopicSettings.segmentBytesMinimum
       let topic = try await log.createTopic(name, settings)
       try await withThrowingDiscardingTaskGroup { group in
         for writer in 0..<12 {
@@ -46,7 +47,8 @@ import Testing
   @Test func aWriteToMorePartitionsThanOneMessageTakesIsCommittedInAll() async throws {
     try await TestCluster.with(2) { cluster in
       var settings = TopicSettings()
-      (settings.partitions, settings.segmentBytes) = (50, TopicSettings.segmentBytesMinimum)
+      settings.partitions = 50
+      settings.segmentBytes = TopicSettings.segmentBytesMinimum
       let topic = try await cluster[0].log.createTopic(name, settings)
       for _ in 0..<2 {
         try await cluster[0].log.appendInOneRound(
@@ -73,12 +75,14 @@ import Testing
 
   @Test func otherTopicsCommitWhileAFollowerCreatesPartitions() async throws {
     try await TestCluster.with(2) { cluster in
-      let (log, time) = (cluster[0].log, ManualTime())
+      let log = cluster[0].log
+      let time = ManualTime()
       let bystander = try await log.createTopic(TopicName("other")).partitions[0]
       try await cluster.kill(1)
       cluster.disks[1] = SimulatedFileSystem(time: time)
       try await cluster.settle()
-      let (isHeld, gate) = (LockedValue(false), ThreadSemaphore())
+      let isHeld = LockedValue(false)
+      let gate = ThreadSemaphore()
       time.onMove {
         isHeld.withLock { $0 = true }
         gate.wait()
@@ -161,7 +165,8 @@ import Testing
 
   @Test func aNodeThatWasAwayOrEmptiedCatchesUpWithChangedTopics() async throws {
     try await TestCluster.with(3) { cluster in
-      let (log, other) = (cluster[0].log, try TopicName("other"))
+      let log = cluster[0].log
+      let other = try TopicName("other")
       try await log.createTopic(other).partitions[0].append(record("of the deleted topic"))
       let partition = try await log.createTopic(name).partitions[0]
       try await partition.append(record("deleted"))
@@ -208,7 +213,9 @@ import Testing
   @Test func aLeaderThatSeesALaterEpochAsksForARestartAndPassesNoBarrier() async throws {
     try await TestCluster.with(2) { cluster in
       cluster.store.value.withLock {
-        ($0.version, $0.epoch, $0.leader) = ($0.version + 1, $0.epoch + 1, $0.inSync[1])
+        $0.version = $0.version + 1
+        $0.epoch = $0.epoch + 1
+        $0.leader = $0.inSync[1]
       }
       try await waitUntil { cluster[0].restart.withLock { $0 != nil } }
       await #expect(throws: LogError.notLeader) { try await cluster[0].log.passBarrier() }

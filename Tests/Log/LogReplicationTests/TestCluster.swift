@@ -67,14 +67,18 @@ final class TestCluster {
   /// A busy machine must not look like a failure, so only closed connections count as one.
   private static let timing: ReplicationTiming = {
     var timing = ReplicationTiming()
-    (timing.electionTimeout, timing.poll) = (.milliseconds(500), .milliseconds(200))
-    (timing.acknowledgement, timing.request) = (.seconds(600), .seconds(600))
-    (timing.blockage, timing.diskStall) = (.seconds(600), .seconds(600))
+    timing.electionTimeout = .milliseconds(500)
+    timing.poll = .milliseconds(200)
+    timing.acknowledgement = .seconds(600)
+    timing.request = .seconds(600)
+    timing.blockage = .seconds(600)
+    timing.diskStall = .seconds(600)
     return timing
   }()
 
   private init(_ count: Int, pool: BlockingPool) throws {
-    (self.pool, disks) = (pool, (0..<count).map { _ in SimulatedFileSystem() })
+    self.pool = pool
+    disks = (0..<count).map { _ in SimulatedFileSystem() }
     keys = try (0..<count).map { _ in try Ed25519.PrivateKey() }
     roster = Roster(
       name: "test",
@@ -106,7 +110,10 @@ final class TestCluster {
   {
     try await withPool(threads: 4, queueLimit: 4096) { pool in
       let cluster = try TestCluster(count, pool: pool)
-      if isTimeless { (cluster.favourite, cluster.timeOfLogs) = (0, ManualTime()) }
+      if isTimeless {
+        cluster.favourite = 0
+        cluster.timeOfLogs = ManualTime()
+      }
       let outcome = await Result { () async throws in
         for index in 0..<count { try await cluster.start(index) }
         try await cluster.waitUntilInSync(count)
@@ -124,7 +131,8 @@ final class TestCluster {
   }
 
   func start(_ index: Int) async throws {
-    let (files, known) = (disks[index], store.value.withLock { $0 })
+    let files = disks[index]
+    let known = store.value.withLock { $0 }
     if try !files.exists(Self.path) { _ = try Self.adopt(files, cluster: id) }
     if (try? ReplicaRecord.read(in: Self.path, files: files)) == nil {
       let member = try #require(known.inSync.last { $0.node == roster.nodes[index].id })
@@ -229,7 +237,8 @@ final class TestCluster {
 
 /// The committed records, each as `offset:value`.
 func values(_ partition: Partition) throws -> [String] {
-  var (reader, found) = (try partition.reader(from: .beginning), [String]())
+  var reader = try partition.reader(from: .beginning)
+  var found = [String]()
   while let batch = try reader.next() {
     for stored in try batch.records() where stored.offset >= partition.extent().first.value {
       found.append(

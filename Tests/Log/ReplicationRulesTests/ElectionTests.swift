@@ -43,11 +43,26 @@ import Testing
   @Test func aLeaderOrAnotherWinnerDelaysTheCampaign() {
     let known = Leadership(nodes: 3)
     let rows: [(value: Leadership, probe: Int?)] = [
-      (known.changed { ($0.epoch, $0.leader) = (2, member(2)) }, 3200),
-      (known.changed { ($0.epoch, $0.leader) = (2, member(1)) }, 2400),
+      (
+        known.changed {
+          $0.epoch = 2
+          $0.leader = member(2)
+        }, 3200
+      ),
+      (
+        known.changed {
+          $0.epoch = 2
+          $0.leader = member(1)
+        }, 2400
+      ),
       (known.changed { $0.roster.name = "renamed" }, 2000),
       (known.changed { $0.inSync.remove(at: 1) }, nil),
-      (known.changed { ($0.epoch, $0.generation) = (2, .zero) }, 2000),
+      (
+        known.changed {
+          $0.epoch = 2
+          $0.generation = .zero
+        }, 2000
+      ),
     ]
     for (index, row) in rows.enumerated() {
       var election = election(on: 1)
@@ -106,14 +121,23 @@ import Testing
   @Test func theWinnerRaisesTheEpochAndKeepsTheSet() throws {
     var election = election(on: 1)
     let swap = try campaign(&election)
-    #expect(swap.new == Leadership(nodes: 3).changed { ($0.epoch, $0.leader) = (2, member(1)) })
+    #expect(
+      swap.new
+        == Leadership(nodes: 3).changed {
+          $0.epoch = 2
+          $0.leader = member(1)
+        })
     #expect(election.swapped(.swapped, now: at(3000)) == .lead(swap.new, absent: [peers[0], peers[1]]))
   }
 
   @Test func aWinnerThatKnowsOfALaterOneDoesNotLead() throws {
     var election = election(on: 1)
     let swap = try campaign(&election)
-    election.observe(swap.new.changed { ($0.epoch, $0.leader) = (3, member(2)) }, now: at(3000))
+    election.observe(
+      swap.new.changed {
+        $0.epoch = 3
+        $0.leader = member(2)
+      }, now: at(3000))
     #expect(election.swapped(.swapped, now: at(3000)) == nil)
   }
 
@@ -148,7 +172,12 @@ import Testing
     let rows: [(value: Leadership, repeats: Bool)] = [
       (known.changed { $0.inSync.removeLast() }, true),
       (known.changed { $0.inSync.remove(at: 1) }, false),
-      (known.changed { ($0.epoch, $0.leader) = (2, member(2)) }, false),
+      (
+        known.changed {
+          $0.epoch = 2
+          $0.leader = member(2)
+        }, false
+      ),
       (Leadership(nodes: 3, inSync: [0, 1]), false),
     ]
     for (index, row) in rows.enumerated() {

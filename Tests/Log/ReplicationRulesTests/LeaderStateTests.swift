@@ -96,7 +96,9 @@ private struct Leader {
   }
 
   @Test func aMemberIsRemovedWhenItsStreamEndsOrAnAcknowledgementIsLate() {
-    var (closed, late, healthy) = (Leader(nodes: 3), Leader(nodes: 3), Leader(nodes: 3))
+    var closed = Leader(nodes: 3)
+    var late = Leader(nodes: 3)
+    var healthy = Leader(nodes: 3)
     closed.disconnect(1)
     late.hang(1)
     #expect(closed.next() == .propose([0, 2], after: 0))
@@ -152,8 +154,10 @@ private struct Leader {
   }
 
   @Test func nobodyJoinsAFullSetOrWithoutEtcd() {
-    var (full, cut) = (Leader(nodes: 6, inSync: [0, 1, 2, 3, 4]), Leader(nodes: 3, inSync: [0, 1]))
-    (cut.reachesEtcd, cut.time) = (false, 3000)
+    var full = Leader(nodes: 6, inSync: [0, 1, 2, 3, 4])
+    var cut = Leader(nodes: 3, inSync: [0, 1])
+    cut.reachesEtcd = false
+    cut.time = 3000
     full.connect(5)
     cut.connect(2)
     #expect(full.next() == nil)
@@ -188,7 +192,8 @@ private struct Leader {
 
   @Test func aLeaderStepsDownWhenItCannotRemoveASilentMember() {
     let reason = "B \(blocked) because no other node can take its place"
-    var (silent, busy) = (Leader(nodes: 3, inSync: [0, 1]), Leader(nodes: 3, inSync: [0, 1]))
+    var silent = Leader(nodes: 3, inSync: [0, 1])
+    var busy = Leader(nodes: 3, inSync: [0, 1])
     silent.hang(1)
     busy.hang(1)
     #expect(silent.next() == .stepDown(reason, after: 4000))
@@ -214,7 +219,12 @@ private struct Leader {
   @Test func aLeaderStepsDownForAnotherEpochOrHistory() {
     let known = Leadership(nodes: 3)
     let rows: [(value: Leadership, reason: String)] = [
-      (known.changed { ($0.epoch, $0.leader) = (2, member(1)) }, "B has won epoch 2"),
+      (
+        known.changed {
+          $0.epoch = 2
+          $0.leader = member(1)
+        }, "B has won epoch 2"
+      ),
       (known.changed { $0.generation = .zero }, "the cluster was recovered on another node"),
       (
         Leadership(nodes: 3, inSync: [0, 1]),
@@ -245,7 +255,8 @@ private struct Leader {
   @Test func aBarrierPassesWhenAllCountedFollowersHaveEchoedIt() {
     var leader = Leader(nodes: 3)
     leader.acknowledge(1, barrier: 9)
-    let (first, second) = (leader.state.requestBarrier(), leader.state.requestBarrier())
+    let first = leader.state.requestBarrier()
+    let second = leader.state.requestBarrier()
     leader.acknowledge(2, barrier: second)
     #expect(leader.actions() == [])
     leader.acknowledge(1, barrier: first)

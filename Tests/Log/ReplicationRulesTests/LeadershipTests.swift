@@ -49,12 +49,19 @@ import Testing
     func withNewField(_ value: Leadership) throws -> ByteBuffer {
       try encode(value, adding: "\u{78}\u{01}")
     }
-    let (old, stored) = (Leadership(nodes: 3), try withNewField(Leadership(nodes: 3)))
+    let old = Leadership(nodes: 3)
+    let stored = try withNewField(Leadership(nodes: 3))
     var election = Election(
       own: member(1), known: try Leadership(encoded: stored), timing: ReplicationTiming(), now: at(0))
     guard case .swap(let swap) = election.takeOver() else { throw TestFailure("a member campaigns") }
     #expect(try swap.old.encoded() == stored)
-    #expect(try swap.new.encoded() == withNewField(old.changed { ($0.epoch, $0.leader) = (2, member(1)) }))
+    #expect(
+      try swap.new.encoded()
+        == withNewField(
+          old.changed {
+            $0.epoch = 2
+            $0.leader = member(1)
+          }))
   }
 
   @Test(arguments: [

@@ -74,7 +74,8 @@ import Testing
 @Suite struct PaceTests {
   /// Runs seconds in which the writes of the leader A and of B and C take the given milliseconds, and returns the slow nodes.
   private func slow(after phases: (seconds: Int, writes: Int, times: [Int])...) -> [Int] {
-    var (pace, now) = (Pace(leader: peers[0], timing: ReplicationTiming(), now: at(0)), 0)
+    var pace = Pace(leader: peers[0], timing: ReplicationTiming(), now: at(0))
+    var now = 0
     for phase in phases.flatMap({ Array(repeating: $0, count: $0.seconds) }) {
       for (node, time) in phase.times.enumerated() {
         pace.note(phase.writes, writesOf: peers[node], taking: .milliseconds(time * phase.writes))

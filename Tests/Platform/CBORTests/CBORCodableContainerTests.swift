@@ -55,7 +55,9 @@ import Testing
     enum PairKeys: CodingKey { case x, y }
 
     init(pairs: [String: Int], rows: [[Int]], note: String) {
-      (self.pairs, self.rows, self.note) = (pairs, rows, note)
+      self.pairs = pairs
+      self.rows = rows
+      self.note = note
     }
 
     func encode(to encoder: any Encoder) throws {

@@ -160,10 +160,15 @@ import Testing
     } throws: { error in
       let (context, kind): (DecodingError.Context, String)
       switch error as? DecodingError {
-      case .typeMismatch(_, let found)?: (context, kind) = (found, "typeMismatch")
-      case .valueNotFound(_, let found)?: (context, kind) = (found, "valueNotFound")
+      case .typeMismatch(_, let found)?:
+        context = found
+        kind = "typeMismatch"
+      case .valueNotFound(_, let found)?:
+        context = found
+        kind = "valueNotFound"
       case .dataCorrupted(let found)?:
-        (context, kind) = (found, found.underlyingError is CBORError ? "malformed" : "dataCorrupted")
+        context = found
+        kind = found.underlyingError is CBORError ? "malformed" : "dataCorrupted"
       case .keyNotFound(let key, let found)?:
         return invalid.kind == "keyNotFound"
           && (found.codingPath + [key]).map(\.stringValue) == invalid.path

@@ -14,7 +14,8 @@ private func state(_ done: Int, of total: Int?, at now: Duration, unit: Progress
 
 /// The output of a progress reporter for 100 files during `body`.
 private func printed(isTerminal: Bool, _ body: (ProgressReporter, ManualTime) -> Void) -> String {
-  let (clock, errors) = (ManualTime(), CapturedOutput())
+  let clock = ManualTime()
+  let errors = CapturedOutput()
   let console = Console(
     output: CapturedOutput(), errors: errors, errorTraits: StreamTraits(isTerminal: isTerminal))
   let state = ProgressState("copy", unit: .items("files"), total: 100)

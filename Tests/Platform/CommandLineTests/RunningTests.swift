@@ -10,7 +10,8 @@ private struct BrokenOutput: OutputSink {
 private func run(
   _ arguments: [String], traits: StreamTraits = StreamTraits(), broken: Int32? = nil
 ) async -> (code: ExitCode, output: String, errors: String) {
-  let (output, errors) = (CapturedOutput(), CapturedOutput())
+  let output = CapturedOutput()
+  let errors = CapturedOutput()
   let code = await fixture.run(arguments, environment: [:]) { color in
     let colored = StreamTraits(
       isTerminal: traits.isTerminal, width: traits.width,

@@ -259,7 +259,8 @@ private struct SmallConfiguration: ConfigurationSection {
   }
 
   private struct Undeclared: ConfigurationSection {
-    var (first, second) = (1, 2)
+    var first = 1
+    var second = 2
     static func declare(_ section: inout SectionDeclaration<Self>) {
       section.key("first", \.first, .integer(1...2), "")
       section.constraint("", \.first, \.second) { _ in true }

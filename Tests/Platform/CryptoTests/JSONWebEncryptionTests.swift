@@ -29,7 +29,9 @@ import Testing
 
   @Test func keyWrapMatchesRFC3394() throws {
     for (kek, key, wrapped) in vectors {
-      let (kek, key, wrapped) = (try secret(kek), try secret(key), try Hex.decode(wrapped))
+      let kek = try secret(kek)
+      let key = try secret(key)
+      let wrapped = try Hex.decode(wrapped)
       #expect(try AESKeyWrap.wrap(key, with: kek) == wrapped)
       #expect(try AESKeyWrap.unwrap(wrapped.readable, with: kek) == key)
     }
@@ -71,7 +73,9 @@ import Testing
       try Base64.url.decode(String($0))
     }
     try #require(parts.count == 5)
-    let (headerText, wrappedKey, nonce) = (parts[0], parts[1], parts[2])
+    let headerText = parts[0]
+    let wrappedKey = parts[1]
+    let nonce = parts[2]
     let header = try JSONValue(parsing: headerText.readable)
     #expect(header["alg"] == "ECDH-ES+A256KW" && header["enc"] == "A256GCM")
     let epk = try JWK(#require(header["epk"]))

@@ -233,12 +233,15 @@ private let examples: [(SignatureHash, String, String, String)] = [
     let signatures = try signers.map { try $0.sign(message) }
     var notOnCurve = [UInt8](signers[0].publicKey.uncompressed)
     notOnCurve[64] ^= 1
-    let (point, failures, contexts) = (notOnCurve, LockedValue(0), LockedValue<[WeakContext]>([]))
+    let point = notOnCurve
+    let failures = LockedValue(0)
+    let contexts = LockedValue<[WeakContext]>([])
     let threads = try (0..<4).map { offset in
       try SystemThread.start(name: "verify") {
         for round in 0..<40 {
           let index = (round * 3 + offset) % signers.count
-          let (key, other) = (signers[index].publicKey, signers[(index + 1) % signers.count].publicKey)
+          let key = signers[index].publicKey
+          let other = signers[(index + 1) % signers.count].publicKey
           let isRight =
             key.isValid(signatures[index], of: message) && (try? P256.PublicKey(point)) == nil
             && !other.isValid(signatures[index], of: message) && key.isValid(signatures[index], of: message)

@@ -46,7 +46,8 @@ import Testing
     try await withPool(threads: 1, queueLimit: 0) { simulated, files in
       try simulated.put("x", at: "/file")
       let file = AsyncFile(try files.files.open("/file", [.read, .write]), pool: files.pool)
-      let (busy, free) = (ThreadSemaphore(), ThreadSemaphore())
+      let busy = ThreadSemaphore()
+      let free = ThreadSemaphore()
       async let blocked: Void = file.perform(.write) { _ throws(FileError) in
         busy.signal()
         free.wait()

@@ -19,7 +19,8 @@ import Testing
       var right = Target(simulated, "/base")
       for step in 0..<1500 {
         let operation = script.next()
-        let (expected, got) = (left.apply(operation), right.apply(operation))
+        let expected = left.apply(operation)
+        let got = right.apply(operation)
         guard expected == got else {
           Issue.record("seed \(seed), step \(step), \(operation): kernel \(expected), simulated \(got)")
           return

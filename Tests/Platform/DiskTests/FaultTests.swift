@@ -295,7 +295,8 @@ enum FaultSubject: String, CaseIterable {
       _ = try file.status()
       #expect(faults.calls == before.calls + 4 && faults.changes == before.changes + 3)
       let lines = faults.transcript(last: 4).split(separator: "\n")
-      let (call, change) = (before.calls, before.changes)
+      let call = before.calls
+      let change = before.changes
       #expect(
         lines == [
           "#\(call + 1) (change \(change + 1)) open \(base)/file",

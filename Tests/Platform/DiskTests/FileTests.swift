@@ -119,7 +119,8 @@ private func ignoringErrors(_ body: () throws -> Void) { _ = Result(catching: bo
   }
 
   @Test func copiesBetweenFileSystems() throws {
-    let (left, right) = (SimulatedFileSystem(), SimulatedFileSystem())
+    let left = SimulatedFileSystem()
+    let right = SimulatedFileSystem()
     try left.put("0123456789", at: "/file")
     let target = try right.open("/file", [.read, .write, .create])
     #expect(try left.open("/file", .read).copy(at: 2, length: 100, to: target, at: 1) == 8)

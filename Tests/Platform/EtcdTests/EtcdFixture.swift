@@ -73,7 +73,9 @@ final class EtcdFixture {
       listenAddress: IPAddress(host) ?? .loopbackV4,
       identity: TLSIdentity(certificateFile: folder.path("\(name).pem"), keyFile: folder.path("\(name).key")),
       authorityFile: folder.path("authority.pem"), initialCluster: .new(token: name))
-    (settings.program, settings.clientPort, settings.peerPort) = (program, try freePort(), try freePort())
+    settings.program = program
+    settings.clientPort = try freePort()
+    settings.peerPort = try freePort()
     return settings
   }
 

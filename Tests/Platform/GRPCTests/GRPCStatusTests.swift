@@ -79,7 +79,9 @@ import Testing
 
 private func info(_ reason: String) -> Google_Rpc_ErrorInfo {
   var info = Google_Rpc_ErrorInfo()
-  (info.reason, info.domain, info.metadata) = (reason, "varve.example.com", ["lease": "7"])
+  info.reason = reason
+  info.domain = "varve.example.com"
+  info.metadata = ["lease": "7"]
   return info
 }
 

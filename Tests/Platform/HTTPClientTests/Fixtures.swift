@@ -18,7 +18,8 @@ func withServer<Result: Sendable>(
   var configuration = HTTPServer.Configuration(name: "test", address: .ip(.loopbackV4, port: 0))
   configuration.limits.bodyBytesMaximum = 64 << 20
   // Long timeouts, since other tests may keep the machine busy.
-  (configuration.timeouts.body, configuration.timeouts.response) = (.seconds(120), .seconds(120))
+  configuration.timeouts.body = .seconds(120)
+  configuration.timeouts.response = .seconds(120)
   configure(&configuration)
   let logs = try LoggingPipeline(sink: MemorySink(), levels: try LogLevels(parsing: "warning"))
   let server = try HTTPServer(

@@ -38,7 +38,8 @@ import Testing
   ) async throws -> Result {
     try await withLoops { group in
       try await withServer(handler, on: group, configure: configure) { server in
-        let (loop, address) = (group.next(), server.address)
+        let loop = group.next()
+        let address = server.address
         return try await loop.run { () async throws in
           try await withHTTP2Connection(to: address, on: loop) { try await body(loop, $0) }
         }

@@ -62,7 +62,8 @@ enum ProtocolVariant: String, CaseIterable, CustomStringConvertible {
     let folder = try TemporaryFolder()
     try pair?.certificate.write(to: folder.url("certificate.pem"))
     try pair?.key.write(to: folder.url("key.pem"))
-    let (certificate, key) = (folder.path("certificate.pem"), folder.path("key.pem"))
+    let certificate = folder.path("certificate.pem")
+    let key = folder.path("key.pem")
     var tls: TLSServerContext?
     var trust: TLSClientContext?
     if variant.isSecure {
@@ -72,7 +73,8 @@ enum ProtocolVariant: String, CaseIterable, CustomStringConvertible {
       tls = try TLSServerContext(server)
       trust = try TLSClientContext(TLSClientConfiguration(trust: .authorities(file: certificate)))
     }
-    let (serverContext, clientContext) = (tls, trust)
+    let serverContext = tls
+    let clientContext = trust
     // One loop, since several would need a port that is free for each of them.
     try await withLoops(2) { group in
       try await withServerOnOwnLoop(

@@ -21,7 +21,9 @@ final class InteropServer {
         at: place.deletingLastPathComponent(), withIntermediateDirectories: true)
       try data.write(to: place)
     }
-    let (port, path, output) = (self.port, folder.path, folder.path("output"))
+    let port = self.port
+    let path = folder.path
+    let output = folder.path("output")
     let arguments = arguments.map {
       $0.replacingOccurrences(of: "@port", with: "\(port)").replacingOccurrences(of: "@folder", with: path)
     }

@@ -226,7 +226,8 @@ final class ConnectionBox: @unchecked Sendable {
       let response = try await client.execute(HTTPClientRequest(.get, "http://127.0.0.1:\(server.port)/"))
       // All chunks arrive before the first read.
       for _ in 0..<200 { await loop.yield() }
-      var (pieces, bytes) = (0, 0)
+      var pieces = 0
+      var bytes = 0
       while let piece = try await response.nextChunk() {
         pieces += 1
         bytes += piece.count

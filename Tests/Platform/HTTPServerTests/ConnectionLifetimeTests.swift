@@ -92,7 +92,8 @@ import Testing
   }
 
   @Test func drainFinishesRequestsAndClosesIdleConnections() async throws {
-    let (began, goOn) = (TestLatch(), TestLatch())
+    let began = TestLatch()
+    let goOn = TestLatch()
     let handler = TestHandler(wait: {
       began.open()
       await goOn.wait()

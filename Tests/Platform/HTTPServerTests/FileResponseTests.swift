@@ -97,7 +97,8 @@ import Testing
   /// The parts of a multipart response, without the random boundary.
   static func parts(_ response: String) throws -> (type: String, parts: [String]) {
     let split = try #require(response.range(of: "\r\n\r\n"))
-    let (head, body) = (response[..<split.lowerBound], response[split.upperBound...])
+    let head = response[..<split.lowerBound]
+    let body = response[split.upperBound...]
     let line = try #require(
       head.split(separator: "\r\n").first { $0.lowercased().hasPrefix("content-type: ") })
     let type = try #require(MediaType(String(line.dropFirst(14))))
@@ -198,7 +199,8 @@ import Testing
           Self.request(fields.replacingOccurrences(of: "@", with: tags.0)), ours)
         let its = try await sendRequest(
           Self.request(fields.replacingOccurrences(of: "@", with: tags.1)), theirs)
-        let (left, right) = (try Self.essence(mine), try Self.essence(its))
+        let left = try Self.essence(mine)
+        let right = try Self.essence(its)
         #expect(left == right, "\(fields)")
       }
     }

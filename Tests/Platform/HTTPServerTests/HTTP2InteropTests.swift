@@ -57,7 +57,8 @@ import Testing
 
   @Test func curlWithALPN() async throws {
     let folder = try TemporaryFolder()
-    let (certificate, key) = (folder.url("server.pem").path, folder.url("server.key").path)
+    let certificate = folder.url("server.pem").path
+    let key = folder.url("server.key").path
     _ = try InteropProgram.run(
       "openssl",
       [

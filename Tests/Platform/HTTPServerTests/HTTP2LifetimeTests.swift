@@ -196,7 +196,8 @@ private struct LateHandler: HTTPHandler {
   }
 
   @Test func drainFinishesRequestsInFlight() async throws {
-    let (gate, isWaiting) = (LockedValue<CheckedContinuation<Void, Never>?>(nil), LockedValue(false))
+    let gate = LockedValue<CheckedContinuation<Void, Never>?>(nil)
+    let isWaiting = LockedValue(false)
     let handler = TestHandler(wait: {
       await withCheckedContinuation { continuation in
         gate.withLock { $0 = continuation }

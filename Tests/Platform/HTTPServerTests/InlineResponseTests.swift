@@ -228,7 +228,8 @@ final class TestCount: Sendable {
 
   @Test("Inline requests reset the idle timeout")
   func idleTime() async throws {
-    let (time, handler) = (ManualTime(), InlineTestHandler(["/a": HTTPResponse(text: "A")]))
+    let time = ManualTime()
+    let handler = InlineTestHandler(["/a": HTTPResponse(text: "A")])
     let rest = try await ServerFixture.with(handler, time: time, configure: { $0.accessLogLevel = nil }) {
       fixture in
       try await fixture.connect { client in

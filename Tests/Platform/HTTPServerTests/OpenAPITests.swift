@@ -72,7 +72,8 @@ import Testing
       get["responses"]?["302"]?["headers"]
         == ["Location": ["schema": ["type": "string"], "required": true, "description": "Its new place."]])
     let schema = get["responses"]?["200"]?["content"]?["application/json"]?["schema"]?["allOf"]
-    let (reference, null): (JSONValue, JSONValue) = (["$ref": "#/components/schemas/Color"], ["type": "null"])
+    let reference: JSONValue = ["$ref": "#/components/schemas/Color"]
+    let null: JSONValue = ["type": "null"]
     #expect(schema?[0] == reference)
     let members = try #require(schema?[1]?["properties"])
     #expect(members["owner"] == ["type": ["string", "null"]])

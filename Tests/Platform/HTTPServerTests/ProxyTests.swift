@@ -32,7 +32,8 @@ import Testing
     try await ServerFixture.with(configure: { $0.proxies = proxies }) { fixture in
       let response = try await fixture.send(request(fields, closes: true))
       #expect(response.hasSuffix("\r\n\r\n\(expected)\n"), "\(response)")
-      let (more, found) = (fields, expected)
+      let more = fields
+      let found = expected
       try await fixture.connectHTTP2 { client in
         let pairs = more.split(separator: "\r\n").map { line -> (StaticString, String) in
           let value = line.drop { $0 != " " }.dropFirst()

@@ -130,7 +130,8 @@ struct TestClient: ~Copyable {
 extension String {
   /// The first occurrence of `other`.
   func range(of other: String) -> Range<Index>? {
-    let (mine, theirs) = (Array(utf8), Array(other.utf8))
+    let mine = Array(utf8)
+    let theirs = Array(other.utf8)
     guard mine.count >= theirs.count else { return nil }
     for start in 0...(mine.count - theirs.count)
     where mine[start..<start + theirs.count].elementsEqual(theirs) {

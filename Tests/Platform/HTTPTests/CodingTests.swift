@@ -7,7 +7,8 @@ import Testing
 
   static func sample(_ count: Int) -> ByteBuffer {
     // Compresses to about half: words from a small generator.
-    var (state, buffer) = (UInt64(42), ByteBuffer(capacity: count))
+    var state = UInt64(42)
+    var buffer = ByteBuffer(capacity: count)
     while buffer.count < count {
       state = state &* 6_364_136_223_846_793_005 &+ 1_442_695_040_888_963_407
       buffer.append(UInt8(truncatingIfNeeded: 0x61 + (state >> 60)))
@@ -19,7 +20,9 @@ import Testing
     _ coding: ContentCoding, _ body: ByteBuffer, piece: Int = .max, step: Int = 64 << 10, limit: Int = 1 << 20
   ) throws(HTTPError) -> ByteBuffer {
     let decoder = try ContentDecoder(coding, bytesMaximum: limit)
-    var (input, output, offset) = (ByteBuffer(), ByteBuffer(), 0)
+    var input = ByteBuffer()
+    var output = ByteBuffer()
+    var offset = 0
     while offset < body.count {
       let count = min(piece, body.count - offset)
       input.append(body.slice(from: offset, count: count))

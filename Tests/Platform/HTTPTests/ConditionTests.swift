@@ -110,7 +110,8 @@ import Testing
       ("W/\"1\"", "\"1\"", false, true), ("\"1\"", "\"1\"", true, true),
     ])
   func tags(left: String, right: String, strongly: Bool, weakly: Bool) throws {
-    let (a, b) = (try #require(EntityTag(parsing: left)), try #require(EntityTag(parsing: right)))
+    let a = try #require(EntityTag(parsing: left))
+    let b = try #require(EntityTag(parsing: right))
     #expect(a.matchesStrongly(b) == strongly)
     #expect(a.matchesWeakly(b) == weakly)
     #expect(a.description == left)

@@ -13,7 +13,9 @@ import Testing
     do throws(HTTPError) {
       var parser = try MultipartParser(contentType: type, limits: limits)
       let all = ByteBuffer(body)
-      var (input, offset, current) = (ByteBuffer(), 0, "")
+      var input = ByteBuffer()
+      var offset = 0
+      var current = ""
       repeat {
         let count = min(piece, all.count - offset)
         input.append(all.slice(from: offset, count: count))

@@ -37,7 +37,8 @@ import Testing
   }
 
   @Test func unknownProposalsAreRefusedAndFollowingBytesAreKept() throws {
-    var (input, output) = (ByteBuffer(), ByteBuffer())
+    var input = ByteBuffer()
+    var output = ByteBuffer()
     var selection = Multistream(.offering(["/noise"]), output: &output)
     var selected: [String] = []
     for byte in [UInt8](Self.lines([Multistream.header, "/tls/1.0.0", "ls", "/noise"])) {
@@ -67,7 +68,8 @@ import Testing
       (ByteBuffer([0x80, 0x80, 0x80, 0x80, 0x80, 0x80]), .messageTooLarge(bytesMaximum: 1024)),
     ] as [(ByteBuffer, PeerError)])
   func badResponsesEndTheNegotiation(response: ByteBuffer, error: PeerError) {
-    var (input, output) = (response, ByteBuffer())
+    var input = response
+    var output = ByteBuffer()
     var selection = Multistream(.proposing("/noise"), output: &output)
     #expect(throws: error) { try selection.receive(&input, output: &output) }
   }
@@ -109,7 +111,8 @@ import Testing
   static func handshake(
     expecting expected: UInt8 = 2, transit: (Int, inout ByteBuffer) throws -> Void = { _, _ in }
   ) throws -> (initiator: NoiseHandshake.Outcome?, responder: NoiseHandshake.Outcome?) {
-    var (forth, back) = (ByteBuffer(), ByteBuffer())
+    var forth = ByteBuffer()
+    var back = ByteBuffer()
     var initiator = try NoiseHandshake(
       .initiator(expecting: id(expected)), NoiseIdentity(key(1), staticKey: agreementKey(0x11)),
       ephemeral: agreementKey(0x33), output: &forth)
@@ -129,7 +132,8 @@ import Testing
       let expected = try bytes(Self.messages[index])
       #expect(message == expected)
     }
-    let (initiator, responder) = try (#require(outcomes.initiator), #require(outcomes.responder))
+    let initiator = #require(outcomes.initiator)
+    let responder = #require(outcomes.responder)
     #expect(try (initiator.peer, responder.peer) == (id(2), id(1)))
     for (side, expected) in [
       (
@@ -141,7 +145,8 @@ import Testing
         "0032 07cf9565d86e70cafab0e70268f4c7168f3472993e630836fcaa6f4fd7d6fa26e43c7b26322712690fc04bbcbee2f45a2ed3"
       ),
     ] {
-      var (plaintext, output) = (MultistreamTests.lines([Multistream.header, "/yamux/1.0.0"]), ByteBuffer())
+      var plaintext = MultistreamTests.lines([Multistream.header, "/yamux/1.0.0"])
+      var output = ByteBuffer()
       try side.sending.encryptAll(&plaintext, to: &output)
       #expect(try output == bytes(expected))
     }
@@ -171,11 +176,11 @@ import Testing
 
   @Test func longWritesAreSplitAndCannotBeRepeated() throws {
     let outcomes = try Self.handshake()
-    let (sending, receiving) = try (
-      #require(outcomes.initiator).sending, #require(outcomes.responder).receiving
-    )
+    let sending = #require(outcomes.initiator).sending
+    let receiving = #require(outcomes.responder).receiving
     let data = ByteBuffer.random(NoiseCipher.plaintextBytesMaximum + 1)
-    var (plaintext, wire) = (data, ByteBuffer())
+    var plaintext = data
+    var wire = ByteBuffer()
     try sending.encryptAll(&plaintext, to: &wire)
     #expect(wire.count == data.count + 2 * 18)
     var repeated = wire

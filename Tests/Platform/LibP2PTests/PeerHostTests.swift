@@ -48,12 +48,14 @@ import Testing
   @Test func aSmallMessageIsSentBeforeTheBulkDataThatWaits() async throws {
     try await withLoops { group in
       let sink: PeerHost.Handler = { while try await $0.receive() > 0 { $0.input.clear() } }
-      let (client, server) = (
-        try TestHost(1, on: group), try TestHost(2, on: group, handlers: ["/sink": sink])
-      )
+      let client = try TestHost(1, on: group)
+      let server = try TestHost(2, on: group, handlers: ["/sink": sink])
       try await client.connect(to: server)
-      let (bulk, writers) = (ByteBuffer.random(YamuxSession.outputBytesHighWater), 50)
-      let (turns, started, isOver) = (LockedValue(0), LockedValue(0), LockedValue(false))
+      let bulk = ByteBuffer.random(YamuxSession.outputBytesHighWater)
+      let writers = 50
+      let turns = LockedValue(0)
+      let started = LockedValue(0)
+      let isOver = LockedValue(false)
       try await withThrowingDiscardingTaskGroup { tasks in
         defer { isOver.withLock { $0 = true } }
         for _ in 0..<writers {
@@ -92,9 +94,8 @@ import Testing
           try await stream.send(text)
         }
       }
-      let (client, server) = (
-        try TestHost(1, on: group), try TestHost(2, on: group, handlers: ["/upper": upper])
-      )
+      let client = try TestHost(1, on: group)
+      let server = try TestHost(2, on: group, handlers: ["/upper": upper])
       try await client.connect(to: server)
       try await client.host.withStream(to: server.id, protocol: "/upper") { stream in
         func request(_ value: String) async throws -> String? {
@@ -136,7 +137,8 @@ import Testing
 
   @Test func anUnknownPeerNeverSeesAConnection() async throws {
     try await withLoops { group in
-      let (stranger, server) = (try TestHost(1, on: group), try TestHost(2, on: group))
+      let stranger = try TestHost(1, on: group)
+      let server = try TestHost(2, on: group)
       stranger.host.setPeers([server.known])
       try await waitUntil { server.refusals.count >= 2 }
       #expect(Set(server.refusals) == [.unknownPeer(stranger.id)])
@@ -146,7 +148,8 @@ import Testing
 
   @Test func removingAPeerEndsItsStreams() async throws {
     try await withLoops { group in
-      let (client, server) = (try TestHost(1, on: group), try TestHost(2, on: group))
+      let client = try TestHost(1, on: group)
+      let server = try TestHost(2, on: group)
       try await client.connect(to: server)
       await #expect(throws: PeerError.closedByPeer) {
         try await client.host.withStream(to: server.id, protocol: echoProtocol) { stream in
@@ -161,7 +164,8 @@ import Testing
   @Test func aPeerThatReturnsIsDialledAgain() async throws {
     try await withLoops { group in
       let port = try freePort()
-      let (client, server) = (try TestHost(1, on: group), try TestHost(2, on: group, port: port))
+      let client = try TestHost(1, on: group)
+      let server = try TestHost(2, on: group, port: port)
       try await client.connect(to: server)
       await server.host.stop()
       try await waitUntil { client.events.contains { if case .dialFailed = $0 { true } else { false } } }
@@ -177,13 +181,15 @@ import Testing
     let time = ManualTime()
     try await withLoops(time: time) { group in
       try await withLoops(time: ManualTime()) { frozen in
-        let (client, server) = (try TestHost(1, on: group, options: .init()), try TestHost(2, on: frozen))
+        let client = try TestHost(1, on: group, options: .init())
+        let server = try TestHost(2, on: frozen)
         try await client.connect(to: server)
         for _ in 0..<20 { try await time.advance(by: .seconds(1), settling: group.loops + frozen.loops) }
         #expect(try await client.echo(ByteBuffer("last"), with: server.id) == ByteBuffer("last"))
         #expect(client.events == [.connected(server.id)])
 
-        let (isHanging, release) = (LockedValue(false), ThreadSemaphore())
+        let isHanging = LockedValue(false)
+        let release = ThreadSemaphore()
         frozen.loops[0].post { _ in
           isHanging.withLock { $0 = true }
           release.wait()
@@ -201,7 +207,8 @@ import Testing
   @Test func handshakesAreLimitedInTimeAndNumber() async throws {
     let time = ManualTime()
     try await withLoops(time: time) { group in
-      let (server, loop) = (try TestHost(1, on: group, options: .init()), group.loops[0])
+      let server = try TestHost(1, on: group, options: .init())
+      let loop = group.loops[0]
       let greeted = LockedValue<[Bool]>([])
       for _ in 0...PeerHost.connectionsPerAddressMaximum {
         loop.spawn {

@@ -68,7 +68,8 @@ import Testing
   }
 
   @Test(arguments: [false, true]) func delaysDoubleUntilAConnectionLasts(connectsBriefly: Bool) throws {
-    var (table, now) = (try table(knowing: [dialled]), start)
+    var table = try table(knowing: [dialled])
+    var now = start
     for seconds in [2, 4, 8, 16, 16] {
       #expect(table.takeDials(now: now) == [dialled])
       #expect(table.takeDials(now: now.advanced(by: .seconds(3600))) == [])

@@ -21,7 +21,9 @@ import Testing
         "\(root)/.peers/libp2p/bin/python", ["\(root)/Tests/System/clients/libp2p_peer.py", keyType, seed],
         errors: .null)
       let words = try await blocking { try process.next() }.split(separator: " ")
-      (self.process, id, port) = (process, String(words[0]), try #require(UInt16(words[1])))
+      self.process = process
+      id = String(words[0])
+      port = try #require(UInt16(words[1]))
     }
 
     func run(_ command: String) async throws -> String {
@@ -34,7 +36,8 @@ import Testing
 
   @Test func itDialsPingsIdentifiesAndIsRefusedWithoutAuthorization() async throws {
     try await withLoops { group in
-      let (host, python) = (try TestHost(1, on: group), try await PythonPeer(2))
+      let host = try TestHost(1, on: group)
+      let python = try await PythonPeer(2)
       #expect(try python.id == id(2).description)
       host.host.setPeers([KnownPeer(try id(2))])
       #expect(try await python.run("dial \(host.id) \(host.port)") == #""connected""#)
@@ -54,10 +57,11 @@ import Testing
 
   @Test func itIsDialledAndItsEndIsNoticed() async throws {
     try await withLoops { group in
-      let (host, python) = (try TestHost(1, on: group), try await PythonPeer(2))
-      let (peer, impostor, addresses) = (
-        try id(2), try id(3), [HostPort(host: "127.0.0.1", port: python.port)]
-      )
+      let host = try TestHost(1, on: group)
+      let python = try await PythonPeer(2)
+      let peer = try id(2)
+      let impostor = try id(3)
+      let addresses = [HostPort(host: "127.0.0.1", port: python.port)]
       host.host.setPeers([KnownPeer(impostor, addresses: addresses)])
       try await waitUntil {
         host.events.contains(.dialFailed(impostor, .wrongPeer(expected: impostor, found: peer)))
@@ -88,9 +92,8 @@ import Testing
     try await withLoops { group in
       var options = TestHost.patient
       options.authorization = .disabled
-      let (host, python) = (
-        try TestHost(1, on: group, options: options), try await PythonPeer(2, keyType: "secp256k1")
-      )
+      let host = try TestHost(1, on: group, options: options)
+      let python = try await PythonPeer(2, keyType: "secp256k1")
       #expect(try await python.run("dial \(host.id) \(host.port)").hasPrefix(#""failed"#))
       try await waitUntil { host.refusals.contains(.unsupportedKey) }
     }

@@ -11,7 +11,8 @@ import Testing
 
     @discardableResult
     mutating func receive(_ hex: String, data: Int = 0) throws -> [YamuxSession.Event] {
-      var (input, events) = (try bytes(hex), [YamuxSession.Event]())
+      var input = try bytes(hex)
+      var events = [YamuxSession.Event]()
       input.append(repeating: 7, count: data)
       while let event = try session.receive(&input) { events.append(event) }
       return events
@@ -19,7 +20,8 @@ import Testing
 
     /// Takes the output, and compares it.
     mutating func expectSent(_ hex: String, sourceLocation: SourceLocation = #_sourceLocation) throws {
-      let (sent, expected) = (session.output.split(session.output.count), try bytes(hex))
+      let sent = session.output.split(session.output.count)
+      let expected = try bytes(hex)
       #expect(sent == expected, sourceLocation: sourceLocation)
     }
 
@@ -103,7 +105,8 @@ import Testing
   }
 
   @Test func eachSideHasALimitOnItsStreams() throws {
-    var (dialer, listener) = (YamuxSession(isDialer: true), Listener())
+    var dialer = YamuxSession(isDialer: true)
+    var listener = Listener()
     for _ in 0..<YamuxSession.streamsMaximum {
       let id = try dialer.open()
       #expect(try listener.session.receive(&dialer.output) == .opened(id))
@@ -118,7 +121,8 @@ import Testing
   }
 
   @Test func aPeerThatNeverReadsCannotGrowTheOutput() throws {
-    var (session, pings) = (YamuxSession(isDialer: false), ByteBuffer())
+    var session = YamuxSession(isDialer: false)
+    var pings = ByteBuffer()
     let ping = try bytes("0002 0001 00000000 00000000")
     for _ in 0..<100_000 { pings.append(ping) }
     #expect(throws: PeerError.self) { try session.receive(&pings) }

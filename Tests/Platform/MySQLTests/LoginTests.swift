@@ -24,7 +24,8 @@ import Testing
       _ = try await connection.execute("CREATE USER \(user)@'%' IDENTIFIED \(identified)")
     }
     var settings = server.settings
-    (settings.user, settings.password) = (user, Secret("pass é"))
+    settings.user = user
+    settings.password = Secret("pass é")
     // The second time, the server knows the password already.
     for _ in 0..<2 {
       let name = try await server.connected(settings) { try await $0.query("SELECT CURRENT_USER()") }

@@ -111,7 +111,8 @@ import Testing
     for table in tables {
       #expect(
         described[table.name] == table.columns, "\(columns[Int(table.name.dropFirst()) ?? 0].definition)")
-      let (left, right) = (found[table.name] ?? [], expected[table.name] ?? [])
+      let left = found[table.name] ?? []
+      let right = expected[table.name] ?? []
       #expect(left.count == right.count)
       for (left, right) in zip(left, right) where left != right {
         let definition = columns[Int(table.name.dropFirst()) ?? 0].definition
@@ -144,7 +145,8 @@ extension MySQLConnection {
       $0 == database && $1.count < 10
     }
     try await startBinlog(from: .position(start), serverID: 4711)
-    var (columns, rows): ([String: [MySQLColumn]], [String: [ByteBuffer]]) = ([:], [:])
+    var columns: [String: [MySQLColumn]] = [:]
+    var rows: [String: [ByteBuffer]] = [:]
     var images = ByteSink(capacity: 4096)
     while decoder.position < end {
       try decoder.add(try Self.event(in: try await receivePacket(), acknowledges: false).event)

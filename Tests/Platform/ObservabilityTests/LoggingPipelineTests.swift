@@ -24,7 +24,10 @@ final class TestSink: LoggingSink {
   var isTerminal: Bool { false }
   var descriptor: Int32? { nil }
   func fail(_ failures: [LoggingSinkError], afterBytes partial: Int? = nil) {
-    state.withLock { ($0.failures, $0.partial) = (failures, partial) }
+    state.withLock {
+      $0.failures = failures
+      $0.partial = partial
+    }
   }
 
   func write(_ bytes: UnsafeRawBufferPointer) throws(LoggingSinkError) -> Int {

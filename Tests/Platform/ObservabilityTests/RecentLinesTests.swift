@@ -37,7 +37,10 @@ import Testing
       "level=error module=log msg=other", "level=error module=log msg=disk",
     ]
     var filter = RecentLines.Filter()
-    (filter.level, filter.module, filter.texts, filter.before) = (.warning, "log", ["dISK"], 5)
+    filter.level = .warning
+    filter.module = "log"
+    filter.texts = ["dISK"]
+    filter.before = 5
     #expect(fill(RecentLines(), lines).find(filter, limit: 9).map(\.number) == [1])
   }
 }

@@ -56,8 +56,12 @@ enum DescriptorWriter {
       _ name: String, _ number: UInt64, label: UInt64 = 1, type: UInt64, typeName: String? = nil,
       oneof: UInt64? = nil
     ) {
-      (self.name, self.number, self.label, self.type) = (name, number, label, type)
-      (self.typeName, self.oneof) = (typeName, oneof)
+      self.name = name
+      self.number = number
+      self.label = label
+      self.type = type
+      self.typeName = typeName
+      self.oneof = oneof
     }
   }
 

@@ -143,7 +143,8 @@ import Testing
 
 @Suite struct KeyedMutexTests {
   @Test func excludesUsersOfOneKeyOnly() async {
-    let (mutex, counts) = (KeyedMutex<Int>(), LockedValue([0, 0]))
+    let mutex = KeyedMutex<Int>()
+    let counts = LockedValue([0, 0])
     await mutex.lock(2)
     await withDiscardingTaskGroup { group in
       for number in 0..<200 {

@@ -53,11 +53,15 @@ import Testing
   @Test func serversShareTheBudgetAndIdleConnectionsGiveWay() async throws {
     let time = ManualTime()
     var configuration = EventLoopGroup.Configuration(loops: 2)
-    (configuration.time, configuration.descriptorLimit) = (time, 32)
+    configuration.time = time
+    configuration.descriptorLimit = 32
     let group = try EventLoopGroup(configuration)
     #expect(group.descriptors.clients == 8)
-    let (busy, idleClosed, othersClosed) = (TestCounter(), TestCounter(), TestCounter())
-    let (first, second) = (try server(on: group, busy: busy), try server(on: group))
+    let busy = TestCounter()
+    let idleClosed = TestCounter()
+    let othersClosed = TestCounter()
+    let first = try server(on: group, busy: busy)
+    let second = try server(on: group)
     let admin = try server(on: group, isAdmin: true)
 
     for _ in 0..<5 { connect(to: first, on: group, closed: idleClosed) }

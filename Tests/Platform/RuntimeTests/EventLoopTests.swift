@@ -49,7 +49,8 @@ import Testing
 
   @Test func aJobThatHoldsItsLoopIsFoundWhileItRuns() async throws {
     try await withLoops { group in
-      let (loop, isFound) = (group.next(), LockedValue(false))
+      let loop = group.next()
+      let isFound = LockedValue(false)
       let detector = LockedValue(LoopHoldDetector(limit: .milliseconds(20)))
       loop.post { _ in while !isFound.withLock({ $0 }) {} }
       defer { isFound.withLock { $0 = true } }

@@ -55,7 +55,9 @@ import Testing
   }
 
   @Test func equalSeedsGiveEqualNumbers() {
-    let (one, two, other) = (SeededRandom(seed: 9), SeededRandom(seed: 9), SeededRandom(seed: 10))
+    let one = SeededRandom(seed: 9)
+    let two = SeededRandom(seed: 9)
+    let other = SeededRandom(seed: 10)
     let numbers = (0..<100).map { _ in one.next() }
     #expect(numbers == (0..<100).map { _ in two.next() })
     #expect(numbers != (0..<100).map { _ in other.next() })

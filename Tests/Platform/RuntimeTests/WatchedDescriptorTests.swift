@@ -14,7 +14,8 @@ import Testing
       var pair: [Int32] = [0, 0]
       let type = Int32(SOCK_STREAM.rawValue) | Int32(SOCK_NONBLOCK.rawValue) | Int32(SOCK_CLOEXEC.rawValue)
       try #require(socketpair(AF_UNIX, type, 0, &pair) == 0)
-      (ours, theirs) = (pair[0], pair[1])
+      ours = pair[0]
+      theirs = pair[1]
     }
 
     deinit {
@@ -96,7 +97,8 @@ import Testing
   }
 
   @Test func timesOut() async throws {
-    let (pair, time) = (try Pair(), ManualTime())
+    let pair = try Pair()
+    let time = ManualTime()
     try await withLoops(time: time) { group in
       let loop = group.next()
       let task = Task {
@@ -130,7 +132,8 @@ import Testing
   }
 
   @Test func survivesReuseOfDescriptorNumber() async throws {
-    let (first, second) = (try Pair(), try Pair())
+    let first = try Pair()
+    let second = try Pair()
     try await onLoop { loop in
       let number = dup(first.ours)
       let old = try WatchedDescriptor(number, on: loop)

@@ -62,7 +62,8 @@ import Testing
     listening.limits.bodyBytesMaximum = 64 << 20
     var trust = TLSClientConfiguration()
     if let certificates {
-      let (certificate, key) = (certificates.path("certificate.pem"), certificates.path("key.pem"))
+      let certificate = certificates.path("certificate.pem")
+      let key = certificates.path("key.pem")
       listening.tls = try TLSServerContext(
         TLSServerConfiguration(identities: [TLSIdentity(certificateFile: certificate, keyFile: key)]))
       trust.trust = .authorities(file: certificate)

@@ -25,7 +25,8 @@ import Testing
       #expect(
         try await bucket.list().objects.map(\.key)
           == keys.sorted { $0.utf8.lexicographicallyPrecedes($1.utf8) })
-      var (found, next): ([String], String?) = ([], nil)
+      var found: [String] = []
+      var next: String? = nil
       repeat {
         let listing = try await bucket.list(prefix: "dir/", from: next, maximum: 1)
         found += listing.objects.map(\.key)

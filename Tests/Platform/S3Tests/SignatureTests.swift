@@ -17,7 +17,9 @@ import Testing
       var request = CanonicalRequest(method: method, path: path, bodyDigest: body)
       request.query = query.map { (name: $0.0, value: $0.1) }
       request.fields = fields.map { (name: $0.0, value: $0.1) }
-      (self.name, self.request, self.signature) = (name, request, signature)
+      self.name = name
+      self.request = request
+      self.signature = signature
     }
   }
 

@@ -66,7 +66,8 @@ import Testing
   }
 
   @Test func acceptsEndWithoutCloseNotify() async throws {
-    let (context, client) = (try serverContext(), try clientContext())
+    let context = try serverContext()
+    let client = try clientContext()
     let (ends, end) = AsyncStream.makeStream(of: Result<Int, NetworkError>.self)
     try await withLoops { group in
       let server = try SocketServer(listeningAt: .ip(.loopbackV4, port: 0), on: group) { connection in

@@ -20,7 +20,8 @@ import Testing
     #expect(pair.failure == nil)
     // Tickets are sent with the first data.
     #expect(try pair.sendFromServer("hello") == "hello")
-    let (atClient, atServer) = (pair.client.info, pair.server.info)
+    let atClient = pair.client.info
+    let atServer = pair.server.info
     #expect(atClient?.version == version)
     #expect(atClient?.isResumed == atServer?.isResumed)
     #expect(atClient?.peerCertificate?.commonName == "localhost")
@@ -28,7 +29,8 @@ import Testing
   }
 
   @Test(arguments: [TLSVersion.v1_2, .v1_3]) func resumesSessions(_ version: TLSVersion) throws {
-    let (client, server) = (try clientContext(), try serverContext())
+    let client = try clientContext()
+    let server = try serverContext()
     #expect(try !resumes(client, server, version))
     for _ in 0..<5 { #expect(try resumes(client, server, version)) }
     // Sessions belong to a client and a host.
@@ -74,7 +76,8 @@ import Testing
   }
 
   @Test func ticketsSurviveReload() throws {
-    let (client, server) = (try clientContext(), try serverContext())
+    let client = try clientContext()
+    let server = try serverContext()
     #expect(try !resumes(client, server))
     try server.reload()
     #expect(try resumes(client, server))

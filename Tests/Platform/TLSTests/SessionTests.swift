@@ -13,8 +13,10 @@ import Testing
     if version == .v1_2 { try limit(pair.client, to: version) }
     pair.handshake()
     #expect(pair.failure == nil)
-    let (clientInfo, serverInfo) = (pair.client.info, pair.server.info)
-    let (client, server) = (try #require(clientInfo), try #require(serverInfo))
+    let clientInfo = pair.client.info
+    let serverInfo = pair.server.info
+    let client = try #require(clientInfo)
+    let server = try #require(serverInfo)
     #expect(client.version == version && server.version == version)
     #expect(client.cipher == server.cipher)
     #expect(client.peerCertificate?.names == ["localhost"])

@@ -10,7 +10,8 @@ import Testing
 @Suite("WebSocket connection") struct ConnectionTests {
   @Test(arguments: [false, true]) func echoes(isSecure: Bool) async throws {
     let certificate = isSecure ? try TestCertificate() : nil
-    let (server, client) = (certificate?.server, certificate?.client)
+    let server = certificate?.server
+    let client = certificate?.client
     try await withServer({ $0.tls = server }) { loop, address, _, closeStatuses in
       let closeStatus = try await connect(to: address, on: loop, tls: client) {
         connection throws(WebSocketError) in

@@ -178,7 +178,9 @@ import Testing
   // MARK: Response head
 
   static func take(_ text: String, piece: Int) -> Result<UpgradeResponse?, WebSocketError> {
-    var (input, rest, searched) = (ByteBuffer(), ByteBuffer(text), 0)
+    var input = ByteBuffer()
+    var rest = ByteBuffer(text)
+    var searched = 0
     do throws(WebSocketError) {
       while !rest.isEmpty {
         input.append(rest.split(min(piece, rest.count)))

@@ -44,7 +44,8 @@ import Testing
   @Test(arguments: [false, true]) func pythonClient(isSecure: Bool) async throws {
     let script = Self.client
     let certificate = isSecure ? try TestCertificate() : nil
-    let (context, authority) = (certificate?.server, certificate?.path ?? "")
+    let context = certificate?.server
+    let authority = certificate?.path ?? ""
     try await withServer(
       loops: 1,
       {

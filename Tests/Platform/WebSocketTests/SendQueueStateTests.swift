@@ -9,7 +9,8 @@ import Testing
     _ role: WebSocketRole = .server, messages: Int = 4, bytes: Int = 1 << 20
   ) -> SendQueueState {
     var limits = SendQueueLimits()
-    (limits.messagesMaximum, limits.bytesMaximum) = (messages, bytes)
+    limits.messagesMaximum = messages
+    limits.bytesMaximum = bytes
     return SendQueueState(
       NegotiatedOptions(role: role), limits, random: SystemRandom())
   }
@@ -90,8 +91,10 @@ import Testing
   }
 
   @Test func offersCanHaveSeparateLimits() throws {
-    var (limits, offers) = (SendQueueLimits(), SendQueueLimits())
-    (limits.messagesMaximum, offers.messagesMaximum) = (1, 2)
+    var limits = SendQueueLimits()
+    var offers = SendQueueLimits()
+    limits.messagesMaximum = 1
+    offers.messagesMaximum = 2
     var state = SendQueueState(
       NegotiatedOptions(role: .server), limits, offers: offers, random: SystemRandom())
     let prepared = PreparedMessage(.text("for all"))

@@ -43,7 +43,8 @@ import Testing
   }
 
   @Test func nextReturnsAtDeadline() async throws {
-    let (time, passed) = (ManualTime(), ValueCollector<MonotonicInstant>())
+    let time = ManualTime()
+    let passed = ValueCollector<MonotonicInstant>()
     try await withServer(
       time: time,
       handler: { connection throws(WebSocketError) in

@@ -150,7 +150,8 @@ final class TestCertificate {
 
   init() throws {
     folder = try TemporaryFolder()
-    (path, keyPath) = (folder.path("certificate"), folder.path("key"))
+    path = folder.path("certificate")
+    keyPath = folder.path("key")
     _ = try InteropProgram.run(
       "openssl",
       [

@@ -41,7 +41,8 @@ enum Probe {
     var loops = EventLoopGroup.Configuration(loops: 1)
     loops.time = time
     let group = try EventLoopGroup(loops)
-    let (metrics, statistics) = (MetricRegistry(), StatisticsPage())
+    let metrics = MetricRegistry()
+    let statistics = StatisticsPage()
     let router = GRPCRouter(
       [Varve_Testing_V1_EchoService.service(EchoRPCService())], .init(name: "probe"), metrics: metrics,
       logger: .disabled, otherwise: DoSTargetPages(statistics: statistics, metrics: metrics, time: manual))

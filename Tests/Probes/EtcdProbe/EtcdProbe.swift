@@ -23,7 +23,9 @@ import TLS
       name: "a", directory: FilePath("\(folder)/a"), advertisedHost: "127.0.0.1", listenAddress: .loopbackV4,
       identity: TLSIdentity(certificateFile: "\(folder)/a.pem", keyFile: "\(folder)/a.key"),
       authorityFile: "\(folder)/authority.pem", initialCluster: .new(token: "probe"))
-    (settings.program, settings.peerPort, settings.clientPort) = (arguments[1], peerPort, clientPort)
+    settings.program = arguments[1]
+    settings.peerPort = peerPort
+    settings.clientPort = clientPort
     let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
     let server = try await EtcdServer.start(settings, on: group.next(), logger: .disabled)
     print(server.status.processID ?? 0)

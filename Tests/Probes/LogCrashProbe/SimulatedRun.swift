@@ -150,7 +150,8 @@ struct SimulatedRun {
     }
     let reader = Task { await readDurable(partition) }
     let before = idempotent
-    let (appends, own) = (Int(random.next(below: 12)), SeededRandom(seed: random.next()))
+    let appends = Int(random.next(below: 12))
+    let own = SeededRandom(seed: random.next())
     let (failure, after) = await withTaskGroup(of: (LogError?, IdempotentProducer?).self) { group in
       for workload in workloads { group.addTask { (await workload.run(on: partition), nil) } }
       group.addTask {
@@ -293,7 +294,8 @@ struct DeletedRecords {
   mutating func check(_ log: EventLog) throws {
     guard let id = Self.id, log.topics.contains(where: { $0.name == id.topic }) else { return }
     let partition = try log.partition(id)
-    let (first, end) = (partition.extent().first.value, partition.extent().end.value)
+    let first = partition.extent().first.value
+    let end = partition.extent().end.value
     if first != acknowledged && first != attempted {
       throw Violation("the log start was \(acknowledged), then perhaps \(attempted), and is \(first)")
     }
@@ -303,7 +305,8 @@ struct DeletedRecords {
     if found.filter({ $0 >= first }) != Array(first..<end) {
       throw Violation("offsets \(first) to \(end) have the records \(found)")
     }
-    (acknowledged, attempted) = (first, first)
+    acknowledged = first
+    attempted = first
   }
 }
 
@@ -330,6 +333,7 @@ struct CommittedPosition {
       func text(_ position: LogOffset?) -> String { position?.description ?? "no position" }
       throw Violation("a consumer was at \(text(acknowledged)), and is at \(text(found))")
     }
-    (acknowledged, attempted) = (found, found)
+    acknowledged = found
+    attempted = found
   }
 }

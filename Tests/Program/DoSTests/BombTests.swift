@@ -12,7 +12,8 @@ import Testing
 
   private static func bomb(_ coding: ContentCoding) throws -> [UInt8] {
     let encoder = try ContentEncoder(coding, level: 9)
-    let (piece, count) = (ByteBuffer(repeatElement(0, count: 1 << 20)), bombBytes >> 20)
+    let piece = ByteBuffer(repeatElement(0, count: 1 << 20))
+    let count = bombBytes >> 20
     var bomb = ByteBuffer()
     for _ in 0..<count { try encoder.encode(piece, into: &bomb) }
     try encoder.finish(into: &bomb)

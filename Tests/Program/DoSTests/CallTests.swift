@@ -3,7 +3,8 @@ import TestKit
 import Testing
 
 @Suite("Unfinished gRPC calls") struct CallTests {
-  private static let (connections, streams) = (5, 100)
+  private static let connections = 5
+  private static let streams = 100
   /// A stream takes memory for its task and its state, but not for the announced message size.
   private static let bytesPerStream = 32 << 10
 

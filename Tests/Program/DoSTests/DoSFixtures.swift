@@ -137,7 +137,8 @@ final class BlockingClient {
 
   /// Receives the next bytes; empty at the end, or after a reset.
   func receive() throws -> [UInt8] {
-    var (result, code) = (0, Int32(0))
+    var result = 0
+    var code = Int32(0)
     let piece = [UInt8](unsafeUninitializedCapacity: 64 << 10) { buffer, count in
       result = recv(descriptor, buffer.baseAddress, buffer.count, 0)
       code = errno
@@ -156,7 +157,8 @@ final class BlockingClient {
 
   /// Receives available bytes without waiting; nil when the server has closed.
   func receiveAvailable() -> [UInt8]? {
-    var (result, code) = (0, Int32(0))
+    var result = 0
+    var code = Int32(0)
     let piece = [UInt8](unsafeUninitializedCapacity: 64 << 10) { buffer, count in
       result = recv(descriptor, buffer.baseAddress, buffer.count, Int32(MSG_DONTWAIT))
       code = errno
@@ -228,7 +230,8 @@ enum Frames {
 
   /// The kinds, streams and error codes of the frames in `bytes`, which begin with a frame.
   static func read(_ bytes: [UInt8]) -> [(kind: Kind?, stream: UInt32, payload: [UInt8])] {
-    var (frames, index): ([(kind: Kind?, stream: UInt32, payload: [UInt8])], Int) = ([], 0)
+    var frames: [(kind: Kind?, stream: UInt32, payload: [UInt8])] = []
+    var index: Int = 0
     while index + 9 <= bytes.count {
       let length = Int(bytes[index]) << 16 | Int(bytes[index + 1]) << 8 | Int(bytes[index + 2])
       guard index + 9 + length <= bytes.count else { break }

@@ -78,7 +78,10 @@ import Testing
         let client = try BlockingClient(server.port, from: 2)
         try #require(client.send(input.beginning))
         // Pieces of a few kilobytes, with reads in between, so that the server is never blocked.
-        var (number, sent, response, isOpen) = (UInt32(0), 0, [UInt8](), true)
+        var number = UInt32(0)
+        var sent = 0
+        var response = [UInt8]()
+        var isOpen = true
         while isOpen && sent < Self.bytesMaximum {
           var piece: [UInt8] = []
           while piece.count < 8192 {

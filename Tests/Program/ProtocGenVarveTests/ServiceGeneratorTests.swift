@@ -106,9 +106,8 @@ private func response(
   }
 
   @Test func carriesCommentsOver() {
-    var (ofService, ofMethod) = (
-      Google_Protobuf_SourceCodeInfo.Location(), Google_Protobuf_SourceCodeInfo.Location()
-    )
+    var ofService = Google_Protobuf_SourceCodeInfo.Location()
+    var ofMethod = Google_Protobuf_SourceCodeInfo.Location()
     ofService.path = [6, 0]
     ofService.leadingComments = " Takes money.\n"
     ofMethod.path = [6, 0, 2, 0]
@@ -192,7 +191,10 @@ private func response(
   @Test func describesItsFileAndImports() throws {
     func plain(_ name: String, imports: [String]) -> FileDescriptor {
       var file = FileDescriptor()
-      (file.name, file.package, file.syntax, file.dependency) = (name, name, "proto3", imports)
+      file.name = name
+      file.package = name
+      file.syntax = "proto3"
+      file.dependency = imports
       file.sourceCodeInfo.location = [Google_Protobuf_SourceCodeInfo.Location()]
       return file
     }
@@ -213,7 +215,8 @@ private func response(
 
 extension String {
   fileprivate func components(separatedBy separator: String) -> [Substring] {
-    var (parts, rest) = ([Substring](), self[...])
+    var parts = [Substring]()
+    var rest = self[...]
     while let range = rest.firstRange(of: separator) {
       parts.append(rest[..<range.lowerBound])
       rest = rest[range.upperBound...]

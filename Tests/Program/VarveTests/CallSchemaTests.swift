@@ -141,7 +141,10 @@ private final class Probe: Decoder, SingleValueDecodingContainer, UnkeyedDecodin
   private var elements: [String] = []
   private var isOptional = false
 
-  init(_ schema: CDDL, case chosenCase: Int = 0) { (self.schema, self.chosenCase) = (schema, chosenCase) }
+  init(_ schema: CDDL, case chosenCase: Int = 0) {
+    self.schema = schema
+    self.chosenCase = chosenCase
+  }
 
   var text: String { single ?? "{" + members.map { $0() }.joined(separator: ", ") + "}" }
   var codingPath: [any CodingKey] { [] }

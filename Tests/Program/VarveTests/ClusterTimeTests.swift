@@ -17,8 +17,13 @@ import Testing
       storedByOthers: Int64? = nil,
       wall: Int64 = 1000, earliest: Int64? = 1000
     ) {
-      (testDescription, self.rounds, self.nodes) = (name, rounds, nodes)
-      (self.stored, self.storedByOthers, self.wall, self.earliest) = (stored, storedByOthers, wall, earliest)
+      testDescription = name
+      self.rounds = rounds
+      self.nodes = nodes
+      self.stored = stored
+      self.storedByOthers = storedByOthers
+      self.wall = wall
+      self.earliest = earliest
     }
   }
 

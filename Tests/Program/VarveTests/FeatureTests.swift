@@ -92,7 +92,8 @@ import Testing
 
   @Test func aFeatureWaitsForTheOneThatItNeeds() async throws {
     try await withFeatures([Counting(fails: false), Doubling()]) { features in
-      let (counting, doubling) = (features.services[0], features.services[1])
+      let counting = features.services[0]
+      let doubling = features.services[1]
       let health = features.context.health.component(Doubling.name)
       try await doubling.start()
       #expect(health.state == .notReady(reason: "waiting for counting"))

@@ -12,8 +12,11 @@ private func at(_ seconds: Int) -> MonotonicInstant { start.advanced(by: .second
 
 @Suite struct SuccessionTests {
   @Test func aLeaderGivesWayOnlyToTheBestOfTheBetterNodes() {
-    let (database, storage, slow) = (Handicap.database, Handicap.storage, Handicap.slow)
-    let (one, two) = (Handicap.partitions(1), Handicap.partitions(2))
+    let database = Handicap.database
+    let storage = Handicap.storage
+    let slow = Handicap.slow
+    let one = Handicap.partitions(1)
+    let two = Handicap.partitions(2)
     let table: [(leader: UInt32, b: UInt32, c: UInt32, successor: String?)] = [
       (0, 0, 0, nil), (database, database, 0, "c"), (database, database, database, nil),
       (database, storage, one, "c"), (storage, storage, database, nil),
@@ -74,7 +77,8 @@ private func at(_ seconds: Int) -> MonotonicInstant { start.advanced(by: .second
 
 @Suite struct EtcdAgreementTests {
   @Test func oneMemberIsBelievedOnlyIfThereIsNoOther() {
-    let (good, bad) = (EtcdView(value: [1], members: []), EtcdView(value: [2], members: []))
+    let good = EtcdView(value: [1], members: [])
+    let bad = EtcdView(value: [2], members: [])
     let alone = EtcdView(value: [1], members: [], isAlone: true)
     let table: [(views: [EtcdView], isComplete: Bool, agreed: EtcdView?)] = [
       ([], true, nil), ([good], true, nil), ([bad, good], true, nil), ([bad, good, good], false, good),
@@ -113,7 +117,8 @@ private func at(_ seconds: Int) -> MonotonicInstant { start.advanced(by: .second
   }
 
   @Test(arguments: ["state", "state.copy"]) func eitherCopyRestoresTheOther(name: String) throws {
-    let (folder, files) = (try TemporaryFolder(), LocalFileSystem())
+    let folder = try TemporaryFolder()
+    let files = LocalFileSystem()
     defer { withExtendedLifetime(folder) {} }
     let root = FilePath("\(folder.path)")
     func bytes(_ name: String) throws -> ByteBuffer { try files.contents(of: root / name, bytesMaximum: 100) }
@@ -141,7 +146,8 @@ private func at(_ seconds: Int) -> MonotonicInstant { start.advanced(by: .second
     var empty = SharedKeys()
     empty.rings = [SharedKeys.Ring()]
     let old = try empty.replaced()
-    let (one, other) = (try old.replaced(), try old.replaced())
+    let one = try old.replaced()
+    let other = try old.replaced()
     #expect(try old.merged(with: one) == one && one.merged(with: old) == one)
     let both = try one.merged(with: other)
     #expect(both.rings[0].keys.count == 3 && both.version > max(one.version, other.version))

@@ -46,7 +46,8 @@ import Testing
     let histogram = registry.histogram("time_seconds", help: "Time.", buckets: buckets)
     func read() -> [MetricReading] { registry.read(["time_seconds"])["time_seconds"] ?? [] }
     histogram.observe(.milliseconds(1))
-    let (median, before) = (Series("median", "time_seconds", .quantile(0.5)), read())
+    let median = Series("median", "time_seconds", .quantile(0.5))
+    let before = read()
     #expect(median.value(read(), after: before, seconds: 10) == nil)
     histogram.observe(.milliseconds(1100))
     #expect(median.value(read(), after: before, seconds: 10) == 1.5)
@@ -84,7 +85,8 @@ import Testing
       (Array(1...16) + [0], false), ((1...30).map { $0.isMultiple(of: 3) ? 0 : $0 }, false),
     ] as [([Int], Bool)])
   func onlyALagThatKeepsGrowingIsReported(lags: [Int], isReported: Bool) {
-    var (trend, now) = (LagTrend(), MonotonicInstant(nanoseconds: 0))
+    var trend = LagTrend()
+    var now = MonotonicInstant(nanoseconds: 0)
     let readers = ["t-0", "t-1"].map { LagTrend.Reader(kind: "group", name: "billing", partition: $0) }
     for lag in lags {
       trend.record([readers[0]: lag, readers[1]: lag], at: now)

@@ -39,9 +39,12 @@ extension Principal {
   @Test(arguments: StoreKind.tested) func principalsAreStoredAndReplayed(kind: StoreKind) async throws {
     let fixture = try DomainFixture(try AccessDomain(), kind)
     let full = Principal(.append, "anna") {
-      ($0.topics, $0.groups, $0.transactionalIDs) = (["shop.*", "a\"b"], ["gruppe-ä"], ["t"])
+      $0.topics = ["shop.*", "a\"b"]
+      $0.groups = ["gruppe-ä"]
+      $0.transactionalIDs = ["t"]
       $0.files = Principal.Files(.read, user: .max - 1, group: 100, groups: [4, .max - 1])
-      ($0.certificate, $0.subject) = ("CN=anna,O=Varve", "anna@example.com")
+      $0.certificate = "CN=anna,O=Varve"
+      $0.subject = "anna@example.com"
     }
     try await fixture.withDomain { service, _ in
       let (secret, command) = key.issue(full, by: owner)
@@ -52,7 +55,8 @@ extension Principal {
       let rows = try await stored(service)
       #expect(rows.map(\.principal.name) == ["anna", "ben"] && rows.allSatisfy { $0.addedBy == "root" })
       var expected = full
-      (expected.source, expected.digest) = (.log, Principal.digest(ofToken: secret))
+      expected.source = .log
+      expected.digest = Principal.digest(ofToken: secret)
       #expect(rows[0].principal == expected)
       #expect(rows[1].principal.topics == nil && rows[1].principal.files == nil)
     }
@@ -124,14 +128,21 @@ extension Principal {
     let files = Principal.Files(.read, user: 1, group: 1)
     let longest = Principal(.read, String(repeating: "n", count: 64)) {
       let list = [String](repeating: String(repeating: "x", count: 250), count: 256)
-      ($0.topics, $0.groups, $0.transactionalIDs) = (list, list, list)
+      $0.topics = list
+      $0.groups = list
+      $0.transactionalIDs = list
       $0.files = Principal.Files(.manage, user: 0, group: 0, groups: Array(0..<256))
     }
     let rows: [(Principal, String)] = [
       (Principal(.read, ""), "1 to 64 letters"), (Principal(.read, longest.name + "n"), "1 to 64 letters"),
       (Principal(.read, "a:b"), "1 to 64 letters"), (Principal(.read, "ä"), "1 to 64 letters"),
       (Principal(.none), "a right on the log or on files"),
-      (Principal(.none) { ($0.files, $0.topics) = (files, ["a"]) }, "need a right on the log"),
+      (
+        Principal(.none) {
+          $0.files = files
+          $0.topics = ["a"]
+        }, "need a right on the log"
+      ),
       (Principal(.read) { $0.topics = [] }, "1 to 256 names"),
       (Principal(.read) { $0.groups = .init(repeating: "g", count: 257) }, "1 to 256 names"),
       (Principal(.read) { $0.topics = [String(repeating: "x", count: 251)] }, "1 to 250 bytes"),
@@ -155,7 +166,8 @@ extension Principal {
 
   @Test func nobodyGrantsOrRevokesMoreThanTheyHave() async throws {
     var reserved = ReservedNames()
-    (reserved.topics, reserved.topicPrefixes) = (["files"], ["dbz."])
+    reserved.topics = ["files"]
+    reserved.topicPrefixes = ["dbz."]
     func topics(_ permission: LogAccess.Permission, _ names: String...) -> Principal {
       Principal(permission) { $0.topics = names }
     }
@@ -166,7 +178,8 @@ extension Principal {
     {
       Principal(log) { $0.files = Principal.Files(right, user: user, group: 10, groups: groups) }
     }
-    let (manager, shop) = (Principal(.manage), topics(.manage, "shop.*", "orders"))
+    let manager = Principal(.manage)
+    let shop = topics(.manage, "shop.*", "orders")
     let lister = Principal(.manage) { $0.groups = ["app-*"] }
     let rows: [(grantor: Principal, new: Principal, lacks: String?)] = [
       (Principal(.append), Principal(.read), "the right manage"), (manager, Principal(.manage), nil),
@@ -183,7 +196,11 @@ extension Principal {
       (lister, Principal(.read) { $0.groups = ["app-1"] }, nil),
       (lister, Principal(.read) { $0.groups = ["other"] }, "groups beyond"),
       (
-        shop, Principal(.read) { ($0.topics, $0.transactionalIDs) = (["orders"], ["t"]) },
+        shop,
+        Principal(.read) {
+          $0.topics = ["orders"]
+          $0.transactionalIDs = ["t"]
+        },
         "list transactional IDs"
       ),
       (manager, files(.none, .read, 1), "the right read on files"),

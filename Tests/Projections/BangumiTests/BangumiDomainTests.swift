@@ -31,7 +31,9 @@ import Testing
     let rows: [String]
 
     init(_ command: BangumiCommand, _ query: String, _ rows: String...) {
-      (self.command, self.query, self.rows) = (command, query, rows)
+      self.command = command
+      self.query = query
+      self.rows = rows
     }
   }
 
@@ -201,7 +203,8 @@ import Testing
 
   @Test("A refused command has no events")
   func refusals() async throws {
-    let (alice, bob) = (Self.alice, Self.bob)
+    let alice = Self.alice
+    let bob = Self.bob
     let long = String(repeating: "a", count: 381)
     let table: [(BangumiCommand, BangumiError)] = [
       (Self.collect(9, .init()), .notFound(entity: .subject)),

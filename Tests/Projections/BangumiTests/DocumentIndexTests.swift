@@ -33,7 +33,8 @@ import Testing
   @Test(arguments: [(Int.max, 10, 0), (1, Int.max, 3), (Int.max, Int.max, 0), (1000, 20, 0)])
   func pagesAtTheEndsOfTheirRanges(_ offset: Int, _ limit: Int, _ count: Int) throws {
     var query = DocumentIndex.Query("")
-    (query.offset, query.limit) = (offset, limit)
+    query.offset = offset
+    query.limit = limit
     let result = try Self.index().search(query)
     #expect(result.ids.count == count && result.total == 4)
   }
@@ -63,7 +64,8 @@ import Testing
     query.conditions.append([.number(attribute: "date", .greaterOrEqual, 20_080_406)])
     #expect(index.search(query).ids == [1])
     query.conditions = []
-    (query.offset, query.limit) = (1, 2)
+    query.offset = 1
+    query.limit = 2
     #expect(index.search(query).ids == [1, 2])
     #expect(index.search(query).total == 4)
     query.offset = 9
@@ -102,7 +104,8 @@ import Testing
   func aChangedIndexRespondsLikeANewOne(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     let words = ["cowboy", "cowbay", "bebop", "反叛", "反逆のル", "geass", "x"]
-    var (index, documents) = (DocumentIndex(.subjects), [Int64: String]())
+    var index = DocumentIndex(.subjects)
+    var documents = [Int64: String]()
     for step in 1...300 {
       func word() -> String { words[Int.random(in: words.indices, using: &random)] }
       let id = Int64.random(in: 1...30, using: &random)
@@ -124,7 +127,8 @@ import Testing
         var query = DocumentIndex.Query(keyword)
         query.limit = 30
         #expect(index.search(query) == fresh.search(query), "\(keyword) at step \(step)")
-        (query.sort, query.conditions) = (("heat", true), [[.text(attribute: "tag", word())]])
+        query.sort = ("heat", true)
+        query.conditions = [[.text(attribute: "tag", word())]]
         #expect(index.search(query) == fresh.search(query), "\(keyword) with a tag at step \(step)")
       }
     }
@@ -159,7 +163,9 @@ extension DocumentIndex {
     for id in 1...Int64(maximum) { outdated.add(id, isEdited: isEdited) }
     let atTheLimit = outdated.takeScan()
     outdated.add(0, isEdited: isEdited)
-    let (beyond, again, ids) = (outdated.takeScan(), outdated.takeScan(), outdated.takeTurn())
+    let beyond = outdated.takeScan()
+    let again = outdated.takeScan()
+    let ids = outdated.takeTurn()
     #expect(!atTheLimit && beyond && !again && ids.isEmpty)
   }
 }

@@ -51,7 +51,9 @@ import Testing
       case .insert(let entry): expected.append(entry)
       case .update(let memo, let source, let isBatch):
         let index = try #require(latest)
-        (expected[index].memo, expected[index].source, expected[index].isBatch) = (memo, source, isBatch)
+        expected[index].memo = memo
+        expected[index].source = source
+        expected[index].isBatch = isBatch
       }
     }
     #expect(expected.count(where: \.isBatch) > 5)

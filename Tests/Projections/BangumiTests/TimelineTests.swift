@@ -50,7 +50,8 @@ import Testing
     while items < 100,
       case .update(let memo, _, _) = try rules(Self.subject(items, 2, comment: comment)).change(after: entry)
     {
-      (entry.memo, entry.isBatch) = (memo, true)
+      entry.memo = memo
+      entry.isBatch = true
       items += 1
     }
     #expect(items == 34)

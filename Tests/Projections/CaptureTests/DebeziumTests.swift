@@ -10,16 +10,20 @@ import Testing
     _ body: (inout Varve_Canal_V1_Column) -> Void = { _ in }
   ) -> Varve_Canal_V1_Column {
     var column = Varve_Canal_V1_Column()
-    (column.name, column.type, column.keyPosition, column.size, column.isNullable) = (
-      name, type, key, size, key == 0
-    )
+    column.name = name
+    column.type = type
+    column.keyPosition = key
+    column.size = size
+    column.isNullable = key == 0
     body(&column)
     return column
   }
 
   private static let table: Varve_Canal_V1_TableDescribed = {
     var table = Varve_Canal_V1_TableDescribed()
-    (table.table, table.database, table.name) = (1, "bangumi", "chii_members")
+    table.table = 1
+    table.database = "bangumi"
+    table.name = "chii_members"
     table.columns = [
       column("uid", "mediumint", key: 1), column("username", "varchar"),
       column("score", "decimal", size: 5) { $0.decimals = 2 },
@@ -37,11 +41,14 @@ import Testing
 
   private func change(before: [ColumnValue]?, after: [ColumnValue]?) -> CapturedChange {
     var event = Varve_Canal_V1_RowChanged()
-    (event.table, event.offset) = (1, 987)
+    event.table = 1
+    event.offset = 987
     if let before { event.before = RowImage.encode(before) }
     if let after { event.after = RowImage.encode(after) }
     var transaction = Varve_Canal_V1_TransactionBegan()
-    (transaction.file, transaction.serverID, transaction.threadID) = ("binlog.000003", 1, 7)
+    transaction.file = "binlog.000003"
+    transaction.serverID = 1
+    transaction.threadID = 7
     transaction.timeUs = 1_700_000_000_000_000
     return CapturedChange(
       event, of: Self.table, in: transaction,
@@ -73,7 +80,8 @@ import Testing
     let prefix = String(repeating: "p", count: 200)
     let topics = try names.map { database, name in
       var table = Varve_Canal_V1_TableDescribed()
-      (table.database, table.name) = (database, name)
+      table.database = database
+      table.name = name
       return try TopicName(DebeziumEncoder(topicPrefix: prefix).topic(of: table)).text
     }
     #expect(Set(topics).count == names.count)

@@ -8,7 +8,9 @@ import Testing
     -> Varve_Canal_V1_Column
   {
     var column = Varve_Canal_V1_Column()
-    (column.name, column.type, column.size) = (name, type, digits)
+    column.name = name
+    column.type = type
+    column.size = digits
     return column
   }
 
@@ -57,7 +59,8 @@ import Testing
 
   @Test func aFormerNameNeverGoesToAnotherTable() throws {
     var captured = CapturedTables()
-    let (shop, hr) = (Name("shop", "hr_staff"), Name("hr", "staff"))
+    let shop = Name("shop", "hr_staff")
+    let hr = Name("hr", "staff")
     let steps = [
       (shop, "hr_staff", "hr_staff"), (shop, "shop_hr_staff", "shop_hr_staff"),
       (hr, "hr_staff", "hr_staff_2"),
@@ -84,7 +87,10 @@ import Testing
     throws
   {
     var old = Varve_Canal_V1_TableDescribed()
-    (old.table, old.database, old.name, old.mirror) = (1, "shop", "pg_payments", "pg_payments")
+    old.table = 1
+    old.database = "shop"
+    old.name = "pg_payments"
+    old.mirror = "pg_payments"
     old.columns = [Self.column("xmin"), Self.column("amount", "decimal", digits: 5)]
     old.mirrorFailure = hasFailed ? "refused" : ""
     var captured = CapturedTables()

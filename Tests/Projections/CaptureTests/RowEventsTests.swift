@@ -69,7 +69,9 @@ private struct ShopDomain: Domain {
 
   private static func column(_ name: String, _ type: String, key: UInt32 = 0) -> Varve_Canal_V1_Column {
     var column = Varve_Canal_V1_Column()
-    (column.name, column.type, column.keyPosition) = (name, type, key)
+    column.name = name
+    column.type = type
+    column.keyPosition = key
     return column
   }
 
@@ -87,7 +89,9 @@ private struct ShopDomain: Domain {
       var records: [Record] = []
       for (number, name) in columns.keys.sorted().enumerated() {
         var event = Varve_Canal_V1_TableDescribed()
-        (event.table, event.database, event.name) = (UInt32(number + 1), "shop", name)
+        event.table = UInt32(number + 1)
+        event.database = "shop"
+        event.name = name
         event.columns = columns[name] ?? []
         let type = RecordHeader(key: "ce_type", value: ByteBuffer("varve.canal.TableDescribed.v1"))
         records.append(Record(value: try event.serializedBytes(), headers: [type]))

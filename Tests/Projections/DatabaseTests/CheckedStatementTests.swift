@@ -150,9 +150,11 @@ import Testing
 
   @Test(arguments: [Kind.sqlite, .postgres]) func timeAndSizeAreLimited(_ kind: Kind) async throws {
     try await withStore(kind) { store in
-      var (brief, small) = (WriteLimits(), WriteLimits())
+      var brief = WriteLimits()
+      var small = WriteLimits()
       brief.statementTimeout = .milliseconds(50)
-      (small.sizeBytesMaximum, small.statementTimeout) = (100 << 10, .seconds(3600))
+      small.sizeBytesMaximum = 100 << 10
+      small.statementTimeout = .seconds(3600)
       let endless = "\(Self.numbers) SELECT count(*) FROM varve_with_1"
       let timeout = DatabaseError.exceeded(.time(brief.statementTimeout))
       #expect(await query(endless, store, timeout: brief.statementTimeout) == .failure(timeout))

@@ -60,7 +60,8 @@ import Testing
   @Test(arguments: outcomes) func judgesAnOutcome(text: String, cause: String?, passes: Bool) throws {
     let file = try parse("-- @test a\n-- @given {}\n" + text)
     var outcome = TestFile.Outcome()
-    (outcome.rejections[0], outcome.rows) = (cause, [[[.text("a")], [.text("b")]]])
+    outcome.rejections[0] = cause
+    outcome.rows = [[[.text("a")], [.text("b")]]]
     #expect(file.failures(of: file.tests[0], outcome).isEmpty == passes)
   }
 

@@ -20,16 +20,23 @@ import Testing
   }
 
   @Test func aMarkCanEndWithinTheChangesOfAnEvent() throws {
-    let (mark, topic) = (mark("varve_mark", "s;a-0@5+2"), try TopicName("a"))
+    let mark = mark("varve_mark", "s;a-0@5+2")
+    let topic = try TopicName("a")
     let places: [(Int, Int64, Int)] = [(0, 4, 9), (0, 5, 2), (0, 5, 3), (0, 6, 1), (1, 0, 1)]
     let covered = places.map { mark.covers(.init(offset: $1, count: $2), of: PartitionID(topic, $0)) }
     #expect(covered == [true, true, false, false, false])
   }
 
   @Test func malformedDeclarationsAreRefused() throws {
-    var (valid, source) = (ProjectionDeclared(), Varve_Declarations_V1_Source())
-    (source.topic, source.firstOffsets, source.endOffsets) = ("orders", [3], [5])
-    (valid.projection, valid.revision, valid.orderRevision, valid.sources) = ("shop", 2, 1, [source])
+    var valid = ProjectionDeclared()
+    var source = Varve_Declarations_V1_Source()
+    source.topic = "orders"
+    source.firstOffsets = [3]
+    source.endOffsets = [5]
+    valid.projection = "shop"
+    valid.revision = 2
+    valid.orderRevision = 1
+    valid.sources = [source]
     #expect(try Revision(valid).orderTopic.text == "varve.order.shop.1")
     let changes: [(inout ProjectionDeclared) -> Void] = [
       { $0.projection = "../shop" }, { $0.revision = .max }, { $0.sources[0].firstOffsets = [-1] },

@@ -35,9 +35,8 @@ import Testing
         continue
       }
       let bytes = Array(word.utf8)
-      let (partition, producer) = (
-        try log.partition(PartitionID(topic, Int(bytes[1] - 48))), Int64(bytes[0] | 32)
-      )
+      let partition = try log.partition(PartitionID(topic, Int(bytes[1] - 48)))
+      let producer = Int64(bytes[0] | 32)
       let records = [Record(value: ByteBuffer(String(word)), timestamp: Int64(time))]
       if word.first == "-" {
         try await partition.append(records)
@@ -60,12 +59,19 @@ import Testing
     let folder = try TemporaryFolder()
     defer { withExtendedLifetime(folder) {} }
     try await withLog(at: folder.path("log")) { log in
-      var (event, source, settings) = (ProjectionDeclared(), Varve_Declarations_V1_Source(), TopicSettings())
+      var event = ProjectionDeclared()
+      var source = Varve_Declarations_V1_Source()
+      var settings = TopicSettings()
       let topic = try TopicName("t")
       settings.partitions = 2
       source.topicID = try await log.topic(topic, creating: settings).id.description
-      (source.topic, source.firstOffsets, source.endOffsets) = ("t", [0, 0], [0, 0])
-      (event.projection, event.revision, event.orderRevision, event.sources) = ("p", 1, 1, [source])
+      source.topic = "t"
+      source.firstOffsets = [0, 0]
+      source.endOffsets = [0, 0]
+      event.projection = "p"
+      event.revision = 1
+      event.orderRevision = 1
+      event.sources = [source]
       let revision = try Revision(event)
       try await write(example.0, to: topic, in: log)
 

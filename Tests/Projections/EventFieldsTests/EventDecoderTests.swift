@@ -259,9 +259,9 @@ struct EventDecoderTests {
   }
 
   @Test func readsProtobuf() throws {
-    let (topics, changed, joined) = (
-      ["t protobuf"], "varve.cluster.NodeLivenessChanged.v1", "varve.cluster.NodeJoined.v1"
-    )
+    let topics = ["t protobuf"]
+    let changed = "varve.cluster.NodeLivenessChanged.v1"
+    let joined = "varve.cluster.NodeJoined.v1"
     let handler = "\(changed) (node_id, liveness, since_ms optional)"
     check(
       try decode(event(bytes: [10, 1, 9, 16, 2, 24, 5], type: changed), handler, from: topics),

@@ -80,7 +80,8 @@ import Testing
   @Test func content() async throws {
     try await NamespaceFixture.with { tree in
       try await tree.run(.create("/f", mode: 0o4755))
-      let (file, id) = (try await tree.inode("/f"), try await tree.attributes("/f").fileID)
+      let file = try await tree.inode("/f")
+      let id = try await tree.attributes("/f").fileID
       func stripe(_ index: UInt64, version: UInt64, bytes: Int = 100) -> FileStripe {
         FileStripe(
           index: index, version: version, contentBytes: bytes, chunkBytes: bytes, dataChunks: 1,
@@ -134,7 +135,8 @@ import Testing
       for (index, offset) in [123_456, 123_456, 123_999, -5_000_000_000 as Int64].enumerated() {
         tree.time.setWall(Timestamp(nanoseconds: start.nanoseconds + offset))
         try await tree.run(.create("/\(index)"))
-        let (created, written) = (try await tree.attributes("/\(index)"), tree.service.domain.clock.now())
+        let created = try await tree.attributes("/\(index)")
+        let written = tree.service.domain.clock.now()
         let change = ContentChange(created.inode, size: 1, stripeBytes: 100, modified: written.nanoseconds)
         try await tree.run(.command(.write(change)))
         times += [created.modified, written, try await tree.attributes("/\(index)").changed]

@@ -6,7 +6,8 @@ import Testing
 @Suite struct NameRuleTests {
   @Test func create() async throws {
     try await NamespaceFixture.with { tree in
-      let (missing, name) = (InodeNumber(999), ByteBuffer("name"))
+      let missing = InodeNumber(999)
+      let name = ByteBuffer("name")
       let identified = NewInode(.file, mode: 0o600, fileID: UUID(high: 1, low: 2))
       try await tree.check(
         Rule(.alice, .mkdir("/a")),
@@ -34,7 +35,8 @@ import Testing
         Rule(.root, .command(.create(identified, name: name, in: missing, .root)), .stale),
         Rule(.root, .command(.create(identified, name: name, in: .root, .root))),
         Rule(.root, .command(.create(identified, name: ByteBuffer("other"), in: .root, .root)), .exists))
-      let (root, file) = (try await tree.attributes("/"), try await tree.attributes("/a/f"))
+      let root = try await tree.attributes("/")
+      let file = try await tree.attributes("/a/f")
       #expect(root.links == 4)
       #expect((file.user, file.group, file.mode, file.links) == (1, 10, 0o644, 1))
     }
@@ -65,7 +67,8 @@ import Testing
       try await tree.run(
         .mkdir("/a"), .mkdir("/a/d"), .create("/a/f"), .create("/a/open", mode: 0o666),
         .create("/a/program", mode: 0o4777), as: .alice)
-      let (file, directory) = (try await tree.inode("/a/f"), try await tree.inode("/a/d"))
+      let file = try await tree.inode("/a/f")
+      let directory = try await tree.inode("/a/d")
       let name = ByteBuffer("name")
       try await tree.check(
         Rule(.alice, .link("/a/f", as: "/a/g")),
@@ -118,7 +121,8 @@ import Testing
       try await tree.run(
         .mkdir("/a"), .mkdir("/a/b"), .mkdir("/a/b/c"), .mkdir("/empty"), .create("/a/f"), .create("/a/g"),
         .link("/a/f", as: "/a/link"), as: .alice)
-      let (file, replaced) = (try await tree.inode("/a/f"), try await tree.inode("/a/g"))
+      let file = try await tree.inode("/a/f")
+      let replaced = try await tree.inode("/a/g")
       try await tree.check(
         Rule(.alice, .rename("/a/missing", to: "/a/new"), .notFound),
         Rule(.alice, .rename("/a/f", to: "/a/g", .keep), .exists),

@@ -42,7 +42,10 @@ struct Rule {
     _ caller: Caller, _ step: Step, _ error: ErrorNumber? = nil,
     at location: SourceLocation = #_sourceLocation
   ) {
-    (self.caller, self.step, self.error, self.location) = (caller, step, error, location)
+    self.caller = caller
+    self.step = step
+    self.error = error
+    self.location = location
   }
 }
 
@@ -125,7 +128,8 @@ struct NamespaceFixture {
       let (directory, name) = try await entry(path)
       return .removeDirectory(name: name, in: directory, caller)
     case .rename(let path, let newPath, let mode):
-      let (old, new) = (try await entry(path), try await entry(newPath))
+      let old = try await entry(path)
+      let new = try await entry(newPath)
       return .rename(Rename(old.name, in: old.directory, to: new.name, in: new.directory, mode), caller)
     case .set(let path, let change): return .setAttributes(change, try await inode(path), caller)
     case .setAttribute(let path, let name, let value, let rule):

@@ -14,7 +14,8 @@ import Testing
   @Test func rules() async throws {
     try await NamespaceFixture.with { tree in
       try await tree.run(.mkdir("/d"), .create("/d/f"), .create("/live"), .link("/live", as: "/link"))
-      let (directory, file) = (try await tree.attributes("/d"), try await tree.attributes("/d/f"))
+      let directory = try await tree.attributes("/d")
+      let file = try await tree.attributes("/d/f")
       let live = try await tree.inode("/live")
       try await tree.run(.unlink("/d/f"), .rmdir("/d"), .unlink("/link"))
       let deleted = try await tree.read { queries throws(DatabaseError) in
@@ -117,7 +118,8 @@ import Testing
     try await NamespaceFixture.with { tree in
       try await tree.run(
         .create("/before"), .create("/doc"), .create("/moved"), .create("/written"), .unlink("/before"))
-      let (time, original) = (tree.service.domain.clock.now(), try await tree.inode("/doc"))
+      let time = tree.service.domain.clock.now()
+      let original = try await tree.inode("/doc")
       for _ in 0..<2 {
         tree.advanceClock(by: .seconds(60))
         try await tree.run(.create("/new"), .rename("/new", to: "/doc"))
@@ -149,7 +151,8 @@ import Testing
       try await tree.run(
         .unlink("/p/q/b"), .rmdir("/p/q"), .rmdir("/p"), .command(.expireNames(until: expired)),
         .command(.removeDeleted(files + files)))
-      let (last, all) = (try await tree.plan("/p"), try await tree.plan("/p", asOf: start))
+      let last = try await tree.plan("/p")
+      let all = try await tree.plan("/p", asOf: start)
       #expect(last.paths == ["/p", "/p/q", "/p/q/b"] && all.paths == last.paths)
       #expect(
         last.losses.map { last.path(of: $0.step) } == ["/p/q"]

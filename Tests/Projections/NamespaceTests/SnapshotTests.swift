@@ -40,7 +40,8 @@ struct SnapshotTests {
       try await tree.run(
         .mkdir("/d"), .create("/d/a"), .link("/d/a", as: "/b"), .symlink("/l", to: "d/a"),
         .setAttribute("/b", name: "user.x"))
-      let (before, directory) = (try await tree.attributes("/b"), try await tree.attributes("/d"))
+      let before = try await tree.attributes("/b")
+      let directory = try await tree.attributes("/d")
       try await tree.run(
         .command(.createSnapshot("one")), .rename("/d/a", to: "/l", .exchange),
         .command(.createSnapshot("two")),
@@ -54,9 +55,11 @@ struct SnapshotTests {
       #expect(try await tree.names(in: "/.snapshots/one") == ["d", "b", "l"])
       #expect(try await tree.names(in: "/.snapshots/three") == ["e", "d"])
       var kept = try await tree.attributes("/.snapshots/one/d/a")
-      let (file, link) = (kept.inode, try await tree.inode("/.snapshots/one/l"))
+      let file = kept.inode
+      let link = try await tree.inode("/.snapshots/one/l")
       #expect(try await tree.inode("/.snapshots/one/b") == file && kept.fileID != before.fileID)
-      (kept.inode, kept.fileID) = (file.live, before.fileID)
+      kept.inode = file.live
+      kept.fileID = before.fileID
       #expect(kept == before)
       #expect(try await tree.attributes("/.snapshots/one/d").modified == directory.modified)
       let (names, target, path, unpruned) = try await tree.read { queries throws(DatabaseError) in
@@ -79,7 +82,8 @@ struct SnapshotTests {
   {
     try await NamespaceFixture.with(kind) { tree in
       try await tree.run(.create("/a"), .create("/b"))
-      let (a, b) = (try await tree.inode("/a"), try await tree.inode("/b"))
+      let a = try await tree.inode("/a")
+      let b = try await tree.inode("/b")
       func write(_ file: InodeNumber, _ index: UInt64, version: UInt64, bytes: Int) -> Step {
         let stripe = FileStripe(
           index: index, version: version, contentBytes: bytes, chunkBytes: bytes, dataChunks: 1,

@@ -27,8 +27,11 @@ struct TotalsTests {
           files.append(try await tree.attributes("/\(files.count)"))
         }
         func choose() -> Int { max(0, files.count - 1 - Int(random.next(below: 3))) }
-        let (number, other, index) = (choose(), choose(), random.next(below: 3))
-        let (file, original) = (files[number].inode, files[other])
+        let number = choose()
+        let other = choose()
+        let index = random.next(below: 3)
+        let file = files[number].inode
+        let original = files[other]
         let disks = Array(1...UInt32(2 + random.next(below: 3)))
         let new = Self.stripe(index, version: step, bytes: Int(step), disks: disks)
         var old = try await tree.read { queries throws(DatabaseError) in
@@ -45,7 +48,8 @@ struct TotalsTests {
         case 6: command = .command(.deleteSnapshot("s\(index)"))
         case 7: change.removedFrom = index
         case 8, 9:
-          (old.disks, old.parityChunks) = (disks, disks.count - 1)
+          old.disks = disks
+          old.parityChunks = disks.count - 1
           command = .command(
             .moveStripe(old, replacing: old.version, origin: old.origin?.fileID ?? original.fileID))
         case 10, 11:

@@ -47,7 +47,8 @@ private struct Grammar {
     try await Stores.with("sql_random_\(seed)") { stores in
       var grammar = try Grammar(seed: UInt64(seed))
       let tables = ["t", "u", "e"]
-      var (compared, rejected) = (0, 0)
+      var compared = 0
+      var rejected = 0
       for _ in 0..<30 {
         for table in tables { _ = try await stores.run("delete from \(table)") }
         for step in 0..<60 {

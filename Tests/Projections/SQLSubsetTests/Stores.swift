@@ -105,7 +105,8 @@ final class Stores {
   private func apply(_ statement: CheckedStatement, to store: Store) async throws {
     var limits = WriteLimits()
     limits.statementTimeout = .seconds(600)
-    let (writer, values) = (EventWriter([statement], limits: limits), values(for: statement))
+    let writer = EventWriter([statement], limits: limits)
+    let values = values(for: statement)
     try await store.write { tables throws(DatabaseError) in
       try await writer.write(to: tables) { () throws(DatabaseError) in
         writer.beginEvent(0)

@@ -107,7 +107,8 @@ import Testing
         try await sync.push(.put(1, at: 1, nil), to: space)
       }
       let waiting = try await sync.view { view throws(DatabaseError) in
-        var (all, last): ([PendingPurge], PendingPurge?) = ([], nil)
+        var all: [PendingPurge] = []
+        var last: PendingPurge? = nil
         repeat {
           let page = try await view.purges(after: last, limit: 2)
           all += page

@@ -23,7 +23,8 @@ import Testing
     try await SyncFixture(kind).withSync { sync in
       let id = try await invite(sync, "hello", to: mine)
       let now = SystemTime().wall.milliseconds
-      let (mine, other) = (mine, other)
+      let mine = mine
+      let other = other
       let found = try await sync.view { view throws(DatabaseError) in
         let listed = try await view.invitations(in: mine, limit: 50, at: now)
         let foreign = try await view.invitation(id, in: other, at: now)
@@ -47,7 +48,8 @@ import Testing
       // Invitations of the same millisecond have no order.
       time.advance(by: .seconds(1))
       _ = try await invite(sync, "2", to: mine)
-      let (mine, now) = (mine, time.wall.milliseconds)
+      let mine = mine
+      let now = time.wall.milliseconds
       func list(after last: UUID? = nil, limit: Int = 50) async throws -> [String] {
         try await sync.view { view throws(DatabaseError) in
           try await view.invitations(in: mine, after: last, limit: limit, at: now).map(\.payload)
@@ -147,7 +149,9 @@ import Testing
   func limitsPeerUsagePerHour(_ kind: StoreKind) async throws {
     let time = ShiftedTime()
     var quota = PeerQuota()
-    (quota.records, quota.bytes, quota.invitations) = (3, 100, 1)
+    quota.records = 3
+    quota.bytes = 100
+    quota.invitations = 1
     let small = quota
     func sendRequest(_ records: Int, _ bytes: Int = 0, _ invitations: Int = 0, of domain: String = "a")
       -> SyncCommand

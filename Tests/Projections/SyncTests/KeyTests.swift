@@ -10,7 +10,8 @@ import Testing
     _ sync: SyncDomainService, ofFiles: Bool = false, since cursor: SpaceCursor = 0
   ) async throws -> [StoredKey] {
     try await sync.view { view throws(DatabaseError) in
-      var (all, place): ([StoredKey], EntryPosition) = ([], .after(cursor))
+      var all: [StoredKey] = []
+      var place: EntryPosition = .after(cursor)
       while true {
         let page =
           ofFiles
@@ -70,7 +71,8 @@ import Testing
       #expect(try await sync.change(rewrap(2, 1, 2)).count == 2)
       #expect(try await sync.change(rewrap(2)).count == 0)
       let now = try await keys(sync)
-      let (old, new) = (WrappedKey.test(1).bytes, WrappedKey.test(2).bytes)
+      let old = WrappedKey.test(1).bytes
+      let new = WrappedKey.test(2).bytes
       #expect(now.map(\.key) == [new, new, old])
       #expect(now.map(\.cursor.value) == [1, 1, 2])
       #expect(try await sync.space().cursor == 2)
@@ -126,7 +128,8 @@ import Testing
       // The file 3 was deleted after its key was listed.
       #expect(try await sync.change(rewrap(1, 1, 3)).count == 1)
       #expect(try await sync.change(rewrap(1)).unchanged)
-      let (old, new) = (WrappedKey.test(1, 1).bytes, WrappedKey.test(1, 5).bytes)
+      let old = WrappedKey.test(1, 1).bytes
+      let new = WrappedKey.test(1, 5).bytes
       #expect(try await keys(sync, ofFiles: true).map(\.key) == [new, old])
     }
   }

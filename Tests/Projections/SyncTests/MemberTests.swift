@@ -75,7 +75,8 @@ import Testing
   @Test(
     arguments: StoreKind.tested)
   func limitsMembershipChangesPerHour(_ kind: StoreKind) async throws {
-    let (time, actor) = (ShiftedTime(), RateLimitKey("user", actionsPerHour: 10))
+    let time = ShiftedTime()
+    let actor = RateLimitKey("user", actionsPerHour: 10)
     try await SyncFixture(kind, time: time).withSync { sync in
       try await sync.create(.one)
       for number in 1...10 {

@@ -11,7 +11,8 @@ import Testing
   @Test(arguments: StoreKind.tested) func actionsAndInvitationsDoNotDependOnTheOrderOfPartitions(
     kind: StoreKind
   ) async throws {
-    let (time, actor) = (ShiftedTime(), RateLimitKey("user", actionsPerHour: 16))
+    let time = ShiftedTime()
+    let actor = RateLimitKey("user", actionsPerHour: 16)
     let spaces = (1...16).map { SpaceID(UUID(high: 1, low: $0)) }
     try await SyncFixture(try SyncDomain(partitions: 4), kind, time: time).withSync { sync in
       var partitions: Set<Int> = []

@@ -16,11 +16,17 @@ import Testing
     var refusal: SyncError?
 
     init(_ name: String, after history: [[RecordChange]], _ push: [RecordChange], is cursor: Int64) {
-      (testDescription, self.history, self.push, self.cursor) = (name, history, push, cursor)
+      testDescription = name
+      self.history = history
+      self.push = push
+      self.cursor = cursor
     }
 
     init(_ name: String, after history: [[RecordChange]], _ push: [RecordChange], refused: SyncError) {
-      (testDescription, self.history, self.push, refusal) = (name, history, push, refused)
+      testDescription = name
+      self.history = history
+      self.push = push
+      refusal = refused
     }
   }
 
@@ -228,7 +234,8 @@ import Testing
 
   @Test(arguments: StoreKind.tested)
   func onePushWinsEachRecord(_ kind: StoreKind) async throws {
-    let (pushers, records) = (24, 12)
+    let pushers = 24
+    let records = 12
     try await SyncFixture(kind).withSync { sync in
       try await sync.create(.one)
       let outcomes = try await withThrowingTaskGroup(of: [Outcome].self) { group in

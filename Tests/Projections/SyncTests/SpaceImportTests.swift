@@ -10,8 +10,11 @@ import Testing
   private static let parts: [ImportedSpacePart] = {
     let key = WrappedKey.test(2).bytes
     var state = ImportedSpaceState()
-    (state.cursor, state.keyGeneration, state.minimumKeyGeneration) = (9, 3, 2)
-    (state.isRewrapping, state.homeServer) = (true, "home.example.com")
+    state.cursor = 9
+    state.keyGeneration = 3
+    state.minimumKeyGeneration = 2
+    state.isRewrapping = true
+    state.homeServer = "home.example.com"
     return [
       .beginning(client: "app", rootKey: .test),
       .records([

@@ -86,7 +86,8 @@ extension SyncQueries {
   func pull(
     _ space: SpaceID, since cursor: SpaceCursor = 0, page: PageLimit = PageLimit()
   ) async throws(DatabaseError) -> [SpaceEntry] {
-    var (entries, position): ([SpaceEntry], EntryPosition?) = ([], .after(cursor))
+    var entries: [SpaceEntry] = []
+    var position: EntryPosition? = .after(cursor)
     while let from = position {
       let page = try await self.entries(of: space, from: from, includesDeleted: cursor > 0, limit: page)
       entries += page.entries

@@ -15,7 +15,10 @@ import Volumes
 
     init(_ name: String, after history: [VolumesCommand], _ command: VolumesCommand, makes events: String...)
     {
-      (testDescription, self.history, self.command, self.events) = (name, history, command, events)
+      testDescription = name
+      self.history = history
+      self.command = command
+      self.events = events
     }
   }
 

@@ -43,9 +43,11 @@ import Volumes
     }
 
     mutating func changeShards(_ numbers: inout Numbers) {
-      let (id, directory) = (UInt32(numbers.pick(3)), ["/a", "/b"][numbers.pick(2)])
+      let id = UInt32(numbers.pick(3))
+      let directory = ["/a", "/b"][numbers.pick(2)]
       let origins: [ReportedShards.Origin] = [.found, .encoded, .rebuilt, .received(from: "x:1")]
-      let (mounted, there) = (numbers.pick(1 << 14), numbers.pick(1 << 14))
+      let mounted = numbers.pick(1 << 14)
+      let there = numbers.pick(1 << 14)
       shards["\(id)\(directory)"] =
         numbers.pick(5) == 0
         ? nil

@@ -34,7 +34,8 @@ private let cases = [
       var schedule = BackupSchedule(last: last)
       if let since = row.leadsSince { schedule.setInterval(.seconds(3600), at: since * minute) }
       if let failed = row.failed { schedule.recordFailure("full", at: failed * minute) }
-      let (isDue, problem) = (schedule.isDue(at: row.now * minute), schedule.problem(at: row.now * minute))
+      let isDue = schedule.isDue(at: row.now * minute)
+      let problem = schedule.problem(at: row.now * minute)
       #expect(isDue == row.isDue, "\(row)")
       #expect((problem != nil) == row.isReported, "\(row)")
     }
@@ -42,7 +43,8 @@ private let cases = [
 
   @Test("A pack is verified when it is new, and then once a week") func turns() {
     let packs = (0..<200).map { PackID(backup: BackupID(milliseconds: 5), number: $0) }
-    let (first, afterClockChange) = (VerificationTurn(after: 4, at: 5), VerificationTurn(after: 9, at: 8))
+    let first = VerificationTurn(after: 4, at: 5)
+    let afterClockChange = VerificationTurn(after: 9, at: 8)
     #expect(packs.filter(first.includes) == packs)
     #expect(packs.filter(afterClockChange.includes) == packs)
     let day = VerificationTurn.period / 7

@@ -6,7 +6,8 @@ import Testing
 private func stamps(times: [Int64], timelines: [Int32]? = nil) -> [BackupStamp] {
   times.indices.map { index in
     var manifest = Manifest(id: BackupID(milliseconds: Int64(index)), source: .node)
-    (manifest.time, manifest.timeline) = (times[index], timelines?[index] ?? 0)
+    manifest.time = times[index]
+    manifest.timeline = timelines?[index] ?? 0
     manifest.epoch = manifest.timeline
     return BackupStamp(manifest)
   }

@@ -8,8 +8,12 @@ import Testing
     running: Bool = false, peer: Bool = false
   ) -> Remains {
     var remains = Remains()
-    (remains.log, remains.disks, remains.hasBackup) = (log, disks, backup)
-    (remains.isMember, remains.isRunning, remains.runningPeer) = (member, running, peer ? "beta:4001" : nil)
+    remains.log = log
+    remains.disks = disks
+    remains.hasBackup = backup
+    remains.isMember = member
+    remains.isRunning = running
+    remains.runningPeer = peer ? "beta:4001" : nil
     return remains
   }
 

@@ -59,7 +59,9 @@ private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
   @Test("After a power cut at any call, the last backup is intact and the next one succeeds")
   func powerCut() async throws {
     try await withLoop { loop in
-      let (disk, old, new) = (SimulatedFileSystem(), ["a", "b"], ["b", "c", "d"])
+      let disk = SimulatedFileSystem()
+      let old = ["a", "b"]
+      let new = ["b", "c", "d"]
       try await Fixture(disk, loop).backUp(old)
       for run in CrashExplorer(of: disk) {
         var isAcknowledged = false
@@ -85,7 +87,8 @@ private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
 
   @Test("Pruning spares what a running backup needs") func pruningMeanwhile() async throws {
     try await withLoop { loop in
-      let (fixture, names) = (Fixture(SimulatedFileSystem(), loop), ["b", "c", "d", "e", "f"])
+      let fixture = Fixture(SimulatedFileSystem(), loop)
+      let names = ["b", "c", "d", "e", "f"]
       try await fixture.backUp(["a", "b"])
       try await fixture.backUp(["b"])
       let manifest = try await fixture.backUp(names) { _ = try await fixture.repository.prune(keeping: 1) }
@@ -112,7 +115,8 @@ private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
 
   @Test("A changed manifest is refused although its checksum is right") func forgery() async throws {
     try await withLoop { loop in
-      let (disk, codec) = (SimulatedFileSystem(), BackupCodec(key: Secret("a key")))
+      let disk = SimulatedFileSystem()
+      let codec = BackupCodec(key: Secret("a key"))
       let id = try await Fixture(disk, loop).backUp(["a"]).id
       let path = BackupRepository.path(id)
       let intact = try disk.contents(of: FilePath("/backups/\(path)"), bytesMaximum: 4096)

@@ -20,7 +20,9 @@ import Testing
     _ messages: [String], _ timeline: DomainService<TimelineDomain>, _ log: EventLog,
     consumer: String = "worker"
   ) async throws -> [String] {
-    let (topic, consumer, time) = (try TopicName("timeline"), try ConsumerName(consumer), SystemTime())
+    let topic = try TopicName("timeline")
+    let consumer = try ConsumerName(consumer)
+    let time = SystemTime()
     let partition = try await log.topic(topic, creating: TopicSettings()).partitions[0]
     if !messages.isEmpty { try await partition.append(messages.map { Record(value: ByteBuffer($0)) }) }
     let worker = TimelineWorker(

@@ -5,9 +5,8 @@ struct SettingsStateTests {
   @Test(arguments: [(["old", "new"], "1"), (["new", "silent"], "1"), (["new"], nil)])
   func gatewaysChangeASettingOnlyIfAllAgree(_ nodes: [String], _ expected: String?) {
     let members = Set(nodes)
-    let (old, new) = (
-      SettingsReport(node: "old", values: ["key": "1"]), SettingsReport(node: "new", values: [:])
-    )
+    let old = SettingsReport(node: "old", values: ["key": "1"])
+    let new = SettingsReport(node: "new", values: [:])
     let state = SettingsState().after(old, members: ["old"]).after(new, members: members)
     #expect(state.adoptingAgreement(with: new, members: members).inForce["key"] == expected)
   }
@@ -43,9 +42,11 @@ struct SettingsStateTests {
     ("a file that was missing for a while is no edit", "a=1? b=1? b=2? a=? a=1?", "2"),
   ])
   func aSettingChangesOnlyByAnEdit(_ name: String, _ steps: String, _ expected: String) {
-    var (state, members) = (SettingsState(), Set<String>())
+    var state = SettingsState()
+    var members = Set<String>()
     for step in steps.split(separator: " ") {
-      let (node, value) = (String(step.filter(\.isLetter)), String(step.filter(\.isNumber)))
+      let node = String(step.filter(\.isLetter))
+      let value = String(step.filter(\.isNumber))
       if step == "#" {
         state = .lost
         continue
@@ -56,7 +57,8 @@ struct SettingsStateTests {
       }
       members.insert(node)
       var report = SettingsReport(node: node, values: value.isEmpty ? [:] : ["key": value])
-      (report.isJoining, report.isPartial) = (step.last == "+", step.last == "?")
+      report.isJoining = step.last == "+"
+      report.isPartial = step.last == "?"
       state = state.after(report, members: members, refused: step.last == "!" ? ["key"] : [])
     }
     #expect(state.inForce["key", default: ""] == expected, "\(name)")
@@ -77,9 +79,11 @@ struct SettingsStateTests {
     ("other rights do not bring it back", "a=1 b=1 a= b=2", ""),
   ])
   func aCredentialEndsByAnEditOnAnyNode(_ name: String, _ steps: String, _ expected: String) {
-    var (state, members) = (SettingsState(), Set<String>())
+    var state = SettingsState()
+    var members = Set<String>()
     for step in steps.split(separator: " ") {
-      let (node, value) = (String(step.filter(\.isLetter)), String(step.filter(\.isNumber)))
+      let node = String(step.filter(\.isLetter))
+      let value = String(step.filter(\.isNumber))
       if step.first == "-" {
         members.remove(node)
         continue

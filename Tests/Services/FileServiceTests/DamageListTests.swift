@@ -60,7 +60,8 @@ import Testing
     let fixture = try FileServiceFixture(disks: 3)
     try await fixture.withService { service in
       try await service.connect(as: Self.client).write(Self.content, as: "file")
-      let (monitor, paths) = (RedundancyMonitor(service), fixture.chunkPaths().prefix(count))
+      let monitor = RedundancyMonitor(service)
+      let paths = fixture.chunkPaths().prefix(count)
       for path in paths { try flip(path) }
       for options in [FileCheckOptions.deep, .quick] {
         _ = try await service.check(options) { _ in }
@@ -101,7 +102,8 @@ import Testing
   {
     let fixture = try FileServiceFixture(disks: disks)
     try await fixture.withService { service in
-      let (client, monitor) = (service.connect(as: Self.client), RedundancyMonitor(service))
+      let client = service.connect(as: Self.client)
+      let monitor = RedundancyMonitor(service)
       try await client.write(Self.content, as: "file")
       await service.checkpoint()
       let dead = try #require(try await service.batch(after: .start).first).stripe.disks[0]

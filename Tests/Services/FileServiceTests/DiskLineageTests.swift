@@ -21,7 +21,8 @@ struct DiskLineageTests {
 
   /// Returns the lineages of the records in both orders, since the tables do not sort them by age.
   private func lineages(of records: [Record]) -> (disks: [ClusterDisk], lineages: [DiskLineage]) {
-    var (disks, numbered) = ([ClusterDisk](), [UInt32: UUID]())
+    var disks = [ClusterDisk]()
+    var numbered = [UInt32: UUID]()
     for (index, record) in records.enumerated() {
       let id =
         record.follows.map { DiskLineage.successorID(of: disks[$0]) }

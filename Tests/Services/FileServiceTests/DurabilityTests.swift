@@ -15,7 +15,8 @@ import Testing
 
 @Suite("Content is durable no later than its event") struct DurabilityTests {
   private static let client = UUID(high: 0, low: 1)
-  private static let (old, new) = (ByteBuffer("old"), ByteBuffer([UInt8](repeating: 7, count: 20_500)))
+  private static let old = ByteBuffer("old")
+  private static let new = ByteBuffer([UInt8](repeating: 7, count: 20_500))
 
   private func write(_ name: String, with client: LocalFileOperations) async throws -> FileHandle {
     let handle = try await client.createAndOpen(
@@ -30,7 +31,8 @@ import Testing
     async throws
   {
     try await FileServiceFixture().withService { service in
-      let (client, rounds) = (service.connect(as: Self.client), service.chunks.syncRounds)
+      let client = service.connect(as: Self.client)
+      let rounds = service.chunks.syncRounds
       let handle = try await write("file", with: client)
       if syncs { try await client.sync(handle) }
       try await client.close(handle)
@@ -82,7 +84,8 @@ import Testing
   {
     let fixture = try packingFixture(kind, disks: 3)
     try await fixture.withService { service in
-      let (client, journal) = (service.connect(as: Self.client), try service.checkpointer.journal.partition)
+      let client = service.connect(as: Self.client)
+      let journal = try service.checkpointer.journal.partition
       for number in 0..<20 { try await client.write(Self.new, as: "\(number)") }
       #expect(service.chunks.transfers.values.map(\.writes) == [0, 0, 0])
       await service.checkpoint()
@@ -96,7 +99,8 @@ import Testing
   @Test func `a cancelled caller stores the small content of all writers`() async throws {
     let fixture = try packingFixture(disks: 3)
     try await fixture.withService { service in
-      let (client, chunks) = (service.connect(as: Self.client), service.chunks)
+      let client = service.connect(as: Self.client)
+      let chunks = service.chunks
       // That is too much content to be encoded on the caller's thread.
       for number in 0..<5 { try await client.write(Self.new, as: "\(number)") }
       await service.group.next().spawn {

@@ -103,7 +103,8 @@ import Testing
       $0.bufferedBytesMaximum = 100
     } _: { service in
       let client = service.connect(as: Self.client)
-      let (first, second) = (try await client.open("first"), try await client.open("second"))
+      let first = try await client.open("first")
+      let second = try await client.open("second")
       fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [.open], of: .suffix(".dat")))
       try await client.write(Self.content, to: first, at: 0)
       for handle in [first, second] {

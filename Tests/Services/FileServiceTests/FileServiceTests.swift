@@ -135,7 +135,8 @@ import Testing
   @Test("Locks wait until conflicting ones are removed") func locks() async throws {
     let fixture = try FileServiceFixture()
     try await fixture.withService { service in
-      let (first, second) = (service.connect(as: Self.client), service.connect(as: UUID(high: 0, low: 2)))
+      let first = service.connect(as: Self.client)
+      let second = service.connect(as: UUID(high: 0, low: 2))
       try await first.write(ByteBuffer("x"), as: "file")
       let inode = try await first.lookUp(ByteBuffer("file"), in: .root, as: .root).inode
       let held = try await first.open(inode, [.read, .write], as: .root).handle

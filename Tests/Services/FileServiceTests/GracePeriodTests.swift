@@ -97,7 +97,8 @@ import Testing
     let fixture = try FileServiceFixture()
     try await fixture.withService { try await $0.gracePeriod.add(holder, in: $0) }
     try await fixture.withService { service in
-      let (returning, new) = (try await Client(service), try await Client(service))
+      let returning = try await Client(service)
+      let new = try await Client(service)
       async let refusal = new.lock()
       #expect(await returning.lock(reclaimedBy: UUID(high: 2, low: 2)) == .wouldBlock)
       #expect(await returning.lock(reclaimedBy: holder) == nil)
@@ -136,9 +137,9 @@ import Testing
 
   @Test func aWaitThatOutlastsItsFileLeavesNoLock() async throws {
     try await FileServiceFixture().withService { service in
-      let (first, expired, last) = (
-        try await Client(service), try await Client(service), try await Client(service)
-      )
+      let first = try await Client(service)
+      let expired = try await Client(service)
+      let last = try await Client(service)
       #expect(await first.lock() == nil)
       async let failure = expired.lock(waits: true)
       // A round trip through the log, in which the wait begins.

@@ -6,7 +6,8 @@ import Testing
 @testable import FileService
 
 struct LeaseTableTests {
-  private static let (own, other) = (Core.UUID(high: 1, low: 0), Core.UUID(high: 2, low: 0))
+  private static let own = Core.UUID(high: 1, low: 0)
+  private static let other = Core.UUID(high: 2, low: 0)
   private let directory = InodeNumber(2)
   private let holder = LeaseTable.Holder(own, isRemote: true)
 
@@ -35,10 +36,8 @@ struct LeaseTableTests {
     let restarted = LeaseTable(records: Array(leased().records), end: at(10))
     for (first, waits) in [(leased(), waits), (restarted, waitsAfterStart)] {
       var table = first
-      let (late, recalled) = (
-        table.admit(use, of: directory, by: client, at: at(10)),
-        Set(table.admit(use, of: directory, by: client, at: at(9)))
-      )
+      let late = table.admit(use, of: directory, by: client, at: at(10))
+      let recalled = Set(table.admit(use, of: directory, by: client, at: at(9)))
       table.keep([5], through: 5, of: holder)
       #expect(late.isEmpty && table.awaits(recalled) == waits)
       if waits { #expect(table.recalls(of: holder, keeping: [5]) == [5]) }

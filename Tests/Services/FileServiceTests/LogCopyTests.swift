@@ -33,7 +33,8 @@ import Testing
 
   private static func contained(_ events: Int) -> CopyComparison {
     var end = CopyEnd(segment: 0)
-    (end.position, end.next) = (events * batchBytes, Int64(events))
+    end.position = events * batchBytes
+    end.next = Int64(events)
     return .contained(end)
   }
 
@@ -67,7 +68,8 @@ import Testing
   }
 
   @Test("A torn copy ends with its last whole batch") func torn() throws {
-    let (whole, log) = (try Self.segment("abc"), try Self.log("abc"))
+    let whole = try Self.segment("abc")
+    let log = try Self.log("abc")
     for count in 0...whole.count {
       let found = CopyComparison(segment: whole.slice(from: 0, count: count), base: 0, logged: log)
       #expect(found == Self.contained(count / Self.batchBytes))
@@ -105,7 +107,8 @@ import Testing
     _ copies: [String], into letters: String = "", flipping byte: Int = 67
   ) throws -> (letters: String, merger: CopyMerger) {
     let segments = try copies.map { copy in
-      var (segments, base) = ([Int64: ByteBuffer](), Int64(0))
+      var segments = [Int64: ByteBuffer]()
+      var base = Int64(0)
       for part in copy.split(separator: " ") {
         segments[base] = try segment(String(part), from: base, flipping: byte)
         base += Int64(part.count)

@@ -12,7 +12,9 @@ import Testing
 
   @Test(arguments: Save.allCases) func hasItsContentAfterACrash(save: Save) async throws {
     let fixture = try FileServiceFixture()
-    let (name, temporary, new) = (ByteBuffer("file"), ByteBuffer("temporary"), ByteBuffer("new"))
+    let name = ByteBuffer("file")
+    let temporary = ByteBuffer("temporary")
+    let new = ByteBuffer("new")
     try await fixture.crash { service in
       let client = service.connect(as: UUID(high: 0, low: 1))
       try await client.write(ByteBuffer("old"), as: "file")

@@ -184,7 +184,8 @@ import Testing
       #expect(try await service.check(options) { _ in }.lostStripes == 1)
 
       var damaged: Set<String?> = []
-      (options.repairs, options.depth) = (false, .deep)
+      options.repairs = false
+      options.depth = .deep
       _ = try await service.check(options) { damaged.insert($0.path) }
       #expect(damaged == ["/0"])
       // A small file has one data chunk.
@@ -197,9 +198,8 @@ import Testing
   func policyOfOpenFile(isMoved: Bool) async throws {
     try await FileServiceFixture().withService { service in
       let client = service.connect(as: Self.client)
-      let (name, safe) = (
-        ByteBuffer("file"), try StripeCoding(dataChunks: 2, parityChunks: 2, stripeBytes: 2000)
-      )
+      let name = ByteBuffer("file")
+      let safe = try StripeCoding(dataChunks: 2, parityChunks: 2, stripeBytes: 2000)
       let directory = try await client.create(
         NewNode(.directory, mode: 0o755), as: ByteBuffer("safe"), in: .root, as: .root)
       if isMoved { service.policies.scopes["/safe"] = safe }

@@ -21,14 +21,17 @@ struct SmallFileTests {
       let files = service.connect(as: Self.client)
       var directory = try await files.create(
         NewNode(.directory, mode: 0o700), as: ByteBuffer("d"), in: .root, as: .root)
-      let (same, inode) = (AttributeChange(mode: 0o700, user: 0, group: 0), directory.inode)
+      let same = AttributeChange(mode: 0o700, user: 0, group: 0)
+      let inode = directory.inode
       // The second may end between two attempts.
       try await waitUntil {
         let end = service.checkpointer.end
         _ = try await files.setAttributes(same, of: inode, through: nil, as: .root)
         return service.checkpointer.end == end
       }
-      (directory.user, directory.group, directory.changed) = (7, 7, Timestamp(nanoseconds: 0))
+      directory.user = 7
+      directory.group = 7
+      directory.changed = Timestamp(nanoseconds: 0)
       let owner = AttributeChange(user: 7)
       let cases: [(AttributeChange, Caller, milliseconds: Int64, isRedundant: Bool)] = [
         (owner, .root, 999, true), (owner, .root, 1000, false), (owner, Caller(user: 7, group: 7), 0, true),
@@ -46,7 +49,8 @@ struct SmallFileTests {
   @Test func `a held file is stored once, and only as its creator may`() async throws {
     let fixture = try FileServiceFixture()
     try await fixture.withService { service in
-      let (files, user) = (service.connect(as: Self.client), Caller(user: 7, group: 7))
+      let files = service.connect(as: Self.client)
+      let user = Caller(user: 7, group: 7)
       let directory = try await files.create(
         NewNode(.directory, mode: 0o777), as: ByteBuffer("d"), in: .root, as: .root
       ).inode
@@ -86,9 +90,9 @@ struct SmallFileTests {
       let files = service.connect(as: Self.client)
       let opened = try await files.createAndOpen(
         NewNode(.file, mode: 0o644), as: ByteBuffer("file"), in: .root, [.read, .write], as: .root)
-      let (inode, time, start) = (
-        opened.attributes.inode, Timestamp(nanoseconds: 5), service.checkpointer.end
-      )
+      let inode = opened.attributes.inode
+      let time = Timestamp(nanoseconds: 5)
+      let start = service.checkpointer.end
       try await files.write(ByteBuffer([1]), to: opened.handle, at: 0)
       _ = try await files.setAttributes(
         AttributeChange(modified: .at(time)), of: inode, through: nil, as: .root)

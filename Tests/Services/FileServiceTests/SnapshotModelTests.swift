@@ -53,7 +53,8 @@ private struct SnapshotRun {
   mutating func run(_ count: Int, on service: FileService, _ fixture: FileServiceFixture) async throws {
     let files = service.connect(as: Core.UUID(high: 0, low: 1))
     for _ in 0..<count {
-      let (step, name) = (Self.steps[number(below: Self.steps.count)], name())
+      let step = Self.steps[number(below: Self.steps.count)]
+      let name = name()
       trace.append("\(step) \(name)")
       try await take(step, name, service, files, fixture)
     }
@@ -75,9 +76,8 @@ private struct SnapshotRun {
       try await write(
         1 + number(below: 3 * Self.stripeBytes), at: number(below: 3) * Self.stripeBytes / 2, to: name, files)
     case .truncate:
-      let (handle, end) = (
-        try await open(name, files), number(below: 4) == 0 ? 0 : number(below: size + 20_000)
-      )
+      let handle = try await open(name, files)
+      let end = number(below: 4) == 0 ? 0 : number(below: size + 20_000)
       _ = try await files.setAttributes(
         AttributeChange(size: UInt64(end)), of: inode(name, files), through: handle, as: .root)
       live[name]?.resize(to: end)
@@ -100,9 +100,9 @@ private struct SnapshotRun {
         ByteBuffer(name), in: .root, to: ByteBuffer(other), in: .root, .replace, as: .root)
       live[other] = live.removeValue(forKey: name)
     case .label where live[name] != nil:
-      let (label, mode, inode) = (
-        ByteBuffer("\(trace.count)"), UInt32(number(below: 0o777)), try await inode(name, files)
-      )
+      let label = ByteBuffer("\(trace.count)")
+      let mode = UInt32(number(below: 0o777))
+      let inode = try await inode(name, files)
       try await files.setExtendedAttribute(Self.labelName, to: label, .createOrReplace, of: inode, as: .root)
       _ = try await files.setAttributes(AttributeChange(mode: mode), of: inode, through: nil, as: .root)
       live[name] = File(content: live[name]?.content ?? ByteBuffer(), mode: mode, label: label)
@@ -150,7 +150,8 @@ private struct SnapshotRun {
     let handle = try await files.createAndOpen(
       .standard(.file), as: ByteBuffer(name), in: .root, [.read, .write], as: .root
     ).handle
-    (handles[name], live[name]) = (handle, live[name] ?? File())
+    handles[name] = handle
+    live[name] = live[name] ?? File()
     return handle
   }
 
@@ -172,15 +173,13 @@ private struct SnapshotRun {
 
   /// Copies a live file or one of a snapshot, as cp(1) does.
   private mutating func copy(to name: String, _ files: LocalFileOperations) async throws {
-    let (other, snapshot) = (
-      self.name(), (snapshots.keys.sorted() + [""]).randomElement(using: &random) ?? ""
-    )
+    let other = self.name()
+    let snapshot = (snapshots.keys.sorted() + [""]).randomElement(using: &random) ?? ""
     guard let content = (snapshots[snapshot] ?? live)[other]?.content, other != name || !snapshot.isEmpty
     else { return }
     let path = snapshot.isEmpty ? other : ".snapshots/\(snapshot)/\(other)"
-    let (source, target) = (
-      try await files.open(inode(path, files), .read, as: .root).handle, try await open(name, files)
-    )
+    let source = try await files.open(inode(path, files), .read, as: .root).handle
+    let target = try await open(name, files)
     _ = try await files.setAttributes(
       AttributeChange(size: 0), of: inode(name, files), through: target, as: .root)
     let shared = try await files.share(1 << 30, at: 0, of: source, with: target)
@@ -270,10 +269,10 @@ struct SnapshotModelTests {
     for seed in 0..<UInt64(TestLength.isLong ? 20 : 1) {
       let fixture = try FileServiceFixture(stripeBytes: SnapshotRun.stripeBytes + 2, disks: 4, kind)
       func configure(_ configuration: inout FileService.Configuration) {
-        (configuration.deletedFilesKept, configuration.scrub.orphanAge) = (
-          .zero, .zero
-        )
-        (configuration.scrub.bytesPerSecond, configuration.scrub.stripesPerSecond) = (1 << 40, 1_000_000)
+        configuration.deletedFilesKept = .zero
+        configuration.scrub.orphanAge = .zero
+        configuration.scrub.bytesPerSecond = 1 << 40
+        configuration.scrub.stripesPerSecond = 1_000_000
         configuration.cachedBytesMaximum = seed.isMultiple(of: 2) ? 0 : 1 << 20
       }
       var run = SnapshotRun(seed: seed)

@@ -18,7 +18,10 @@ struct StallTests {
     .enabled(if: SmallDisk.isPossible, "needs root and the right to mount"))
   func unsyncedChunks() async throws {
     try await SmallDisk.withMounted(bytes: 8 << 20) { path in
-      let (gate, blocked, time, stalled) = (DispatchGroup(), LockedValue(0), ManualTime(), DiskNumber(1))
+      let gate = DispatchGroup()
+      let blocked = LockedValue(0)
+      let time = ManualTime()
+      let stalled = DiskNumber(1)
       let fixture = try FileServiceFixture(delay: { _ in
         blocked.withLock { $0 += 1 }
         gate.wait()

@@ -90,7 +90,8 @@ import Testing
   @Test("A crash does not bring the old content back under wider permissions", arguments: Exposure.allCases)
   func exposure(_ exposure: Exposure) async throws {
     let fixture = try FileServiceFixture()
-    let (name, inode) = (ByteBuffer("inner"), LockedValue(InodeNumber.root))
+    let name = ByteBuffer("inner")
+    let inode = LockedValue(InodeNumber.root)
     try await fixture.crash { service in
       let client = service.connect(as: UUID(high: 0, low: 1))
       let directory = NewNode(.directory, mode: 0o700)

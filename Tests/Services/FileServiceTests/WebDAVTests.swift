@@ -38,7 +38,8 @@ private func pathLock(
   }
 
   @Test func aRefreshedLockBindsUntilItsNewExpiry() {
-    var (locks, lock) = (PathLocks(), pathLock("/a", expiry: expiry))
+    var locks = PathLocks()
+    var lock = pathLock("/a", expiry: expiry)
     _ = locks.add(lock, at: now)
     #expect(!locks.mayBind(at: expiry))
     lock.expiry = .never
@@ -64,7 +65,8 @@ private func pathLock(
 
   @Test func aWaitForARangeLockEndsWithThePathLock() async throws {
     try await FileServiceFixture().withService(creatingDisks: false) { service in
-      let (gateway, mount) = (service.connect(as: Self.gateway), service.connect(as: Self.mount))
+      let gateway = service.connect(as: Self.gateway)
+      let mount = service.connect(as: Self.mount)
       let handle = try await mount.open(mount.make(.file, "/file"), .read, as: .root).handle
       #expect(try await gateway.lock(pathLock("/file")) == nil)
       let range = RangeLock(
@@ -81,7 +83,8 @@ private func pathLock(
 
   @Test func aClientThatReturnsAfterARestartReopensALockedFile() async throws {
     try await FileServiceFixture().withService(creatingDisks: false) { service in
-      let (gateway, mount) = (service.connect(as: Self.gateway), service.connect(as: Self.mount))
+      let gateway = service.connect(as: Self.gateway)
+      let mount = service.connect(as: Self.mount)
       let file = try await mount.make(.file, "/file")
       #expect(try await gateway.lock(pathLock("/file")) == nil)
       await #expect(throws: FileOperationError.self) { try await mount.open(file, .write, as: .root) }

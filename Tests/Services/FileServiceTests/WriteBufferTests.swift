@@ -101,7 +101,8 @@ private struct Driver {
       switch step {
       case .write(let text, let offset): write(Array(text.utf8), at: offset, now)
       case .truncate(let size):
-        let (index, length) = (UInt64(size / Self.stripeBytes), size % Self.stripeBytes)
+        let index = UInt64(size / Self.stripeBytes)
+        let length = size % Self.stripeBytes
         let kept = size < buffer.attributes.size ? Array(bytes(of: index).prefix(length)) : []
         let last = kept.isEmpty ? nil : writeChunks(kept, index)
         perform(buffer.truncate(to: UInt64(size), last: last, time: now))
@@ -118,9 +119,11 @@ private struct Driver {
   }
 
   private mutating func write(_ bytes: [UInt8], at offset: Int, _ now: Timestamp) {
-    var (rest, offset) = (bytes[...], offset)
+    var rest = bytes[...]
+    var offset = offset
     while !rest.isEmpty {
-      let (index, start) = (UInt64(offset / Self.stripeBytes), offset % Self.stripeBytes)
+      let index = UInt64(offset / Self.stripeBytes)
+      let start = offset % Self.stripeBytes
       let part = Array(rest.prefix(Self.stripeBytes - start))
       var replacedBytes = 0
       if let stripe = stripe(index, { $0.source(of: index) }) {
@@ -132,7 +135,8 @@ private struct Driver {
         }
       }
       perform(buffer.write(ByteBuffer(part), at: UInt64(offset), replacedBytes: replacedBytes, time: now))
-      (rest, offset) = (rest.dropFirst(part.count), offset + part.count)
+      rest = rest.dropFirst(part.count)
+      offset = offset + part.count
     }
   }
 
@@ -199,8 +203,12 @@ private struct Driver {
       dirty: Int = 0,
       unlisted: Int = 0
     ) {
-      (testDescription, self.steps, self.content) = (name, steps, content)
-      (self.recorded, dirtyBytes, self.unlisted) = (recorded, dirty, unlisted)
+      testDescription = name
+      self.steps = steps
+      self.content = content
+      self.recorded = recorded
+      dirtyBytes = dirty
+      self.unlisted = unlisted
     }
   }
 
@@ -274,7 +282,8 @@ private struct Driver {
     let own = driver.buffer.attributes
     #expect(own.storedBytes == 14 && own.changed == own.modified && own.changed > driver.recorded.changed)
     var renamed = driver.recorded
-    (renamed.generation, renamed.links) = (renamed.generation + 1, 2)
+    renamed.generation = renamed.generation + 1
+    renamed.links = 2
     driver.buffer.update(renamed)
     let merged = driver.buffer.attributes
     #expect(
@@ -295,7 +304,8 @@ private struct Driver {
 
   @Test("A query that began before a commit is ignored") func outdatedQuery() throws {
     var driver = try Driver("abcd")
-    let (commits, old) = (driver.buffer.commits, Array(driver.table.values))
+    let commits = driver.buffer.commits
+    let old = Array(driver.table.values)
     driver.run([.write("X", at: 0), .commit])
     driver.buffer.remember(old, in: 0..<1, commits: commits)
     #expect(driver.content() == "Xbcd")
@@ -305,8 +315,10 @@ private struct Driver {
   func randomSteps(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var driver = try Driver()
-    var (array, recorded) = ([UInt8](), "")
-    let (dot, stripeBytes) = (UInt8(ascii: "."), Driver.stripeBytes)
+    var array = [UInt8]()
+    var recorded = ""
+    let dot = UInt8(ascii: ".")
+    let stripeBytes = Driver.stripeBytes
     func extend(to size: Int) { array += [UInt8](repeating: dot, count: max(0, size - array.count)) }
     for number in 0..<500 {
       let offset = Int.random(in: 0..<20, using: &random)

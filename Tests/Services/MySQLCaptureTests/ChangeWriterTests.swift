@@ -12,7 +12,8 @@ import Testing
   private static func withWriter(_ body: @escaping @Sendable (ChangeWriter, Partition) async throws -> Void)
     async throws
   {
-    let (folder, projection) = (try TemporaryFolder(), try CaptureProjection())
+    let folder = try TemporaryFolder()
+    let projection = try CaptureProjection()
     defer { withExtendedLifetime(folder) {} }
     try await withLog(at: folder.path("log")) { log in
       var settings = projection.topicSettings
@@ -27,7 +28,8 @@ import Testing
   }
 
   private static func batches(_ partition: Partition) throws -> [[ByteBuffer?]] {
-    var (reader, batches) = (try partition.reader(from: .beginning), [[ByteBuffer?]]())
+    var reader = try partition.reader(from: .beginning)
+    var batches = [[ByteBuffer?]]()
     while let batch = try reader.next() { batches.append(try batch.records().map(\.record.value)) }
     return batches
   }
@@ -38,7 +40,9 @@ import Testing
       var expected: [ByteBuffer?] = []
       for (number, bytes) in [(0, 0), (1, 1), (127, 127), (128, 128), (16_383, 16_383), (1 << 31, 16_384)] {
         var event = Varve_Canal_V1_RowChanged()
-        (event.table, event.offset, event.row) = (UInt32(number), UInt64(number) << 32, UInt32(number))
+        event.table = UInt32(number)
+        event.offset = UInt64(number) << 32
+        event.row = UInt32(number)
         event.destination = number % 2 == 0 ? .table : .snapshot
         event.after = ByteBuffer([UInt8](repeating: 7, count: bytes))
         let row = ChangeWriter.Row(

@@ -136,7 +136,8 @@ import Testing
     definition: String, value: ColumnValue?
   ) {
     var column = MySQLColumn(name: "a", type: String(definition.prefix(while: \.isLetter)))
-    (column.isNullable, column.decimals) = (!definition.contains("NOT NULL"), 2)
+    column.isNullable = !definition.contains("NOT NULL")
+    column.decimals = 2
     var found: ColumnValue?
     if case .alter(_, _, true, let added, _) = TableStatement("ALTER TABLE t ADD a \(definition)") {
       found = added[0].value(as: column)

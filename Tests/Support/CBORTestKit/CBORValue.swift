@@ -150,7 +150,8 @@ extension CBORMap: Hashable {
   /// Equal when both have the same pairs, each as often.
   public static func == (left: CBORMap, right: CBORMap) -> Bool {
     if left.count != right.count { return false }
-    let (leftHashes, rightHashes) = (left.pairs.map(\.hashValue), right.pairs.map(\.hashValue))
+    let leftHashes = left.pairs.map(\.hashValue)
+    let rightHashes = right.pairs.map(\.hashValue)
     if leftHashes == rightHashes { return left.pairs == right.pairs }
     // Each pair is compared once with its like. Comparing maps in maps several times at each level could take hours.
     var places: [Int: [Int]] = [:]
@@ -196,7 +197,8 @@ extension CBORValue {
     case .array(let elements): return .array(elements.map(\.canonical))
     case .map(let map):
       let sorted = map.pairs.sorted {
-        let (left, right) = ([UInt8]($0.key.encoded()), [UInt8]($1.key.encoded()))
+        let left = [UInt8]($0.key.encoded())
+        let right = [UInt8]($1.key.encoded())
         return left.count == right.count ? left.lexicographicallyPrecedes(right) : left.count < right.count
       }
       return .map(CBORMap(sorted.map { CBORMap.Pair($0.key, $0.value.canonical) }))

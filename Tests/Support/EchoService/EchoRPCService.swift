@@ -16,7 +16,8 @@ public struct EchoRPCService: Varve_Testing_V1_EchoServiceProvider {
   public func unary(_ request: Request, _ call: GRPCCall) async throws(GRPCStatus) -> Response {
     try await wait(request, call)
     try fail(request)
-    var (response, times) = (Response(), Int(request.times))
+    var response = Response()
+    var times = Int(request.times)
     guard times <= Self.responseBytesMaximum / max(1, request.payload.count + request.text.utf8.count) else {
       throw GRPCStatus(.resourceExhausted, "a response of more than \(Self.responseBytesMaximum) bytes")
     }
@@ -31,7 +32,8 @@ public struct EchoRPCService: Varve_Testing_V1_EchoServiceProvider {
   public func collect(
     _ requests: GRPCRequestStream<Request>, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Response {
-    var (response, payload) = (Response(), ByteBuffer())
+    var response = Response()
+    var payload = ByteBuffer()
     for try await request in requests {
       try await wait(request, call)
       try fail(request)

@@ -76,7 +76,8 @@ private final class LoopbackCall: Sendable {
     sendHead()
     response.withLock {
       $0.trailers = call.trailingMetadata
-      ($0.call, $0.task) = (nil, nil)
+      $0.call = nil
+      $0.task = nil
     }
     requests.end(with: status ?? GRPCStatus(.unavailable, "the call has ended"))
     responses.end(with: status)
@@ -155,7 +156,10 @@ final class MessagePipe: Sendable {
 
     /// Takes the suspended sender and receiver.
     mutating func takeWaiters() -> [Waiter<Void>] {
-      defer { (receiver, sender) = (nil, nil) }
+      defer {
+        receiver = nil
+        sender = nil
+      }
       return [receiver, sender].compactMap { $0 }
     }
   }
@@ -205,7 +209,10 @@ final class MessagePipe: Sendable {
   /// Ends the queue; later calls are ignored.
   func end(with status: GRPCStatus?) {
     let waiters = state.withLock { state in
-      if !state.hasEnded { (state.hasEnded, state.status) = (true, status) }
+      if !state.hasEnded {
+        state.hasEnded = true
+        state.status = status
+      }
       return state.takeWaiters()
     }
     for waiter in waiters { waiter.resume() }

@@ -218,7 +218,10 @@ public final class FileSystemComparison {
 
   private func create() async throws {
     let kinds: [InodeKind] = [.directory, .directory, .symbolicLink, .pipe, .file]
-    let (kind, name, directory, caller) = (kinds[pick(kinds.count)], name(), directory, caller())
+    let kind = kinds[pick(kinds.count)]
+    let name = name()
+    let directory = directory
+    let caller = caller()
     // Linux gives symbolic links no other mode.
     let mode = kind == .symbolicLink ? 0o777 : UInt32(pick(0o10000))
     let node = NewNode(
@@ -238,7 +241,9 @@ public final class FileSystemComparison {
     let modes: [OpenMode] = [
       [.read, .write], .write, [.write, .truncate], [.read, .write, .append], [.write, .exclusive],
     ]
-    let (mode, name, directory) = (modes[pick(modes.count)], name(), directory)
+    let mode = modes[pick(modes.count)]
+    let name = name()
+    let directory = directory
     let opened = try await both("open \(name) with \(mode.rawValue)") {
       files, side throws(FileOperationError) in
       try await files.createAndOpen(
@@ -257,7 +262,9 @@ public final class FileSystemComparison {
 
   private func open() async throws {
     let modes: [OpenMode] = [.read, [.read, .write], [.write, .append], [.write, .truncate]]
-    let (inode, mode, caller) = (anyInode(), modes[pick(modes.count)], caller())
+    let inode = anyInode()
+    let mode = modes[pick(modes.count)]
+    let caller = caller()
     let opened = try await both("open inode \(inode.model) with \(mode.rawValue) as \(caller.user)") {
       files, side throws(FileOperationError) in
       try await files.open(side.pick(inode), mode, as: caller)
@@ -268,7 +275,9 @@ public final class FileSystemComparison {
   }
 
   private func link() async throws {
-    let (inode, name, directory) = (anyInode(), name(), directory)
+    let inode = anyInode()
+    let name = name()
+    let directory = directory
     _ = try await both("link \(inode.model) as \(name)") { files, side throws(FileOperationError) in
       try await files.link(side.pick(inode), as: name, in: side.pick(directory), as: .root)
     } describe: { [self] in
@@ -277,7 +286,9 @@ public final class FileSystemComparison {
   }
 
   private func unlink() async throws {
-    let (name, directory, caller) = (name(), directory, caller())
+    let name = name()
+    let directory = directory
+    let caller = caller()
     _ = try await both("unlink \(name) as \(caller.user)") { files, side throws(FileOperationError) in
       try await files.unlink(name, in: side.pick(directory), as: caller)
     } describe: { _ in
@@ -286,7 +297,8 @@ public final class FileSystemComparison {
   }
 
   private func removeDirectory() async throws {
-    let (name, directory) = (name(), directory)
+    let name = name()
+    let directory = directory
     _ = try await both("rmdir \(name)") { files, side throws(FileOperationError) in
       try await files.removeDirectory(name, in: side.pick(directory), as: .root)
     } describe: { _ in
@@ -295,7 +307,11 @@ public final class FileSystemComparison {
   }
 
   private func rename() async throws {
-    let (name, newName, source, target, caller) = (name(), name(), directory, directory, caller())
+    let name = self.name()
+    let newName = self.name()
+    let source = directory
+    let target = directory
+    let caller = self.caller()
     let mode = [RenameMode.replace, .replace, .keep, .exchange][pick(4)]
     _ = try await both("rename \(name) to \(newName), \(mode), as \(caller.user)") {
       files, side throws(FileOperationError) in
@@ -310,11 +326,14 @@ public final class FileSystemComparison {
     var change = AttributeChange()
     switch pick(4) {
     case 0: change.mode = UInt32(pick(0o10000))
-    case 1: (change.user, change.group) = (UInt32(pick(3)), UInt32(pick(4)))
+    case 1:
+      change.user = UInt32(pick(3))
+      change.group = UInt32(pick(4))
     case 2: change.modified = .at(Timestamp(nanoseconds: Int64(pick(1 << 40))))
     default: change.size = UInt64(pick(bytesMaximum))
     }
-    let (inode, caller) = (anyInode(), caller())
+    let inode = anyInode()
+    let caller = caller()
     _ = try await both("set \(change) of \(inode.model) as \(caller.user)") {
       files, side throws(FileOperationError) in
       try await files.setAttributes(change, of: side.pick(inode), through: nil, as: caller)
@@ -325,7 +344,8 @@ public final class FileSystemComparison {
 
   private func write() async throws {
     guard !handles.isEmpty else { return }
-    let (open, offset) = (handles[pick(handles.count)], UInt64(pick(bytesMaximum)))
+    let open = handles[pick(handles.count)]
+    let offset = UInt64(pick(bytesMaximum))
     let count = pick(3) == 0 ? pick(bytesMaximum) : pick(200)
     let seed = UInt8(truncatingIfNeeded: random.next())
     let bytes = ByteBuffer((0..<count).map { UInt8(truncatingIfNeeded: $0 &* 7) &+ seed })
@@ -339,7 +359,9 @@ public final class FileSystemComparison {
 
   private func read() async throws {
     guard !handles.isEmpty else { return }
-    let (open, offset, count) = (handles[pick(handles.count)], UInt64(pick(bytesMaximum)), pick(bytesMaximum))
+    let open = handles[pick(handles.count)]
+    let offset = UInt64(pick(bytesMaximum))
+    let count = pick(bytesMaximum)
     _ = try await both("read \(count) at \(offset) from handle \(open.handle.model.rawValue)") {
       files, side throws(FileOperationError) in
       try await files.read(side.pick(open.handle), at: offset, count: count)
@@ -350,10 +372,10 @@ public final class FileSystemComparison {
 
   private func allocate() async throws {
     guard !handles.isEmpty else { return }
-    let (open, start) = (handles[pick(handles.count)], UInt64(pick(bytesMaximum)))
-    let (range, mode) = (
-      start..<start + 1 + UInt64(pick(bytesMaximum)), [Int32(0), 1, 3, 0x10, 0x11][pick(5)]
-    )
+    let open = handles[pick(handles.count)]
+    let start = UInt64(pick(bytesMaximum))
+    let range = start..<start + 1 + UInt64(pick(bytesMaximum))
+    let mode = [Int32(0), 1, 3, 0x10, 0x11][pick(5)]
     _ = try await both("allocate \(range) with mode \(mode)") { files, side throws(FileOperationError) in
       try await files.allocate(range, mode: mode, of: side.pick(open.handle))
     } describe: { _ in
@@ -383,7 +405,8 @@ public final class FileSystemComparison {
   }
 
   private func extendedAttribute() async throws {
-    let (inode, name) = (anyInode(), ByteBuffer("user.a\(pick(3))"))
+    let inode = anyInode()
+    let name = ByteBuffer("user.a\(pick(3))")
     let mode = [ExtendedAttributeMode.createOrReplace, .create, .replace][pick(3)]
     let value = ByteBuffer("value \(pick(100))")
     let removes = pick(4) == 0
@@ -405,7 +428,9 @@ public final class FileSystemComparison {
   }
 
   private func lookUp() async throws {
-    let (name, directory, caller) = (name(), directory, caller())
+    let name = name()
+    let directory = directory
+    let caller = caller()
     _ = try await both("look up \(name) as \(caller.user)") { files, side throws(FileOperationError) in
       try await files.lookUp(name, in: side.pick(directory), as: caller)
     } describe: { [self] in

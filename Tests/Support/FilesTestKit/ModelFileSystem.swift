@@ -347,7 +347,9 @@ extension ModelFileSystem {
       guard opened.mode.contains(.write) else { throw FileOperationError(.badDescriptor) }
       if range.isEmpty { throw FileOperationError(.invalid) }
       if range.upperBound > ModelState.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
-      let (keepsSize, punches, zeroes): (Int32, Int32, Int32) = (1, 2, 16)
+      let keepsSize: Int32 = 1
+      let punches: Int32 = 2
+      let zeroes: Int32 = 16
       switch mode & ~keepsSize {
       case 0: try state.changeContent(of: opened.inode) { $0.reserve(range) }
       case punches where mode & keepsSize != 0:
@@ -1095,7 +1097,8 @@ private struct ModelContent {
       let start = number * Self.blockBytes
       let part = range.clamped(to: start..<start + UInt64(block.count))
       if part.isEmpty { continue }
-      let (first, end) = (Int(part.lowerBound - start), Int(part.upperBound - start))
+      let first = Int(part.lowerBound - start)
+      let end = Int(part.upperBound - start)
       if end == block.count && !keepsBlocks {
         blocks[number] = first == 0 ? nil : block.slice(from: 0, count: first)
         storedBytes -= UInt64(part.count)

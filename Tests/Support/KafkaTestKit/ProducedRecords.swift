@@ -36,6 +36,8 @@ public func encodedBatch(
   _ values: [String], producer: Int64, epoch: Int16 = 0, sequence: Int32
 ) -> ByteBuffer {
   encodedBatch(values.map { Record(value: ByteBuffer($0)) }) {
-    ($0.producerID, $0.producerEpoch, $0.baseSequence) = (producer, epoch, sequence)
+    $0.producerID = producer
+    $0.producerEpoch = epoch
+    $0.baseSequence = sequence
   }
 }

@@ -87,7 +87,8 @@ public func blocking<Output: Sendable>(_ body: @escaping @Sendable () throws -> 
 /// caller is not on one of them.
 public func settle(_ loops: [EventLoop], file: String = #filePath, line: Int = #line) async throws {
   var patience = Patience(file: file, line: line)
-  var (last, quietRounds) = (UInt64.max, 0)
+  var last = UInt64.max
+  var quietRounds = 0
   // A loop needs one turn to see an event or the clock, one to fire the timer, and one to run and count its task.
   while quietRounds < 3 {
     try patience.check()
@@ -101,7 +102,8 @@ public func settle(_ loops: [EventLoop], file: String = #filePath, line: Int = #
       }
       work += statistics.jobs + statistics.inlineReceives
     }
-    (last, quietRounds) = (work, work == last ? quietRounds + 1 : 0)
+    quietRounds = work == last ? quietRounds + 1 : 0
+    last = work
   }
 }
 

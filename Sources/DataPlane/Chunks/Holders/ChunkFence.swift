@@ -62,7 +62,9 @@ final class StoredEpoch: Sendable {
 
   /// Reads the epoch from its file. This call blocks.
   init(at path: FilePath, files: any FileSystem, pool: BlockingPool, log: Logger) throws(FileError) {
-    (self.path, self.files, self.pool) = (path, files, pool)
+    self.path = path
+    self.files = files
+    self.pool = pool
     let found = try FileError.nilIfNotFound { () throws(FileError) in
       try files.contents(of: path, bytesMaximum: 1 << 20)
     }

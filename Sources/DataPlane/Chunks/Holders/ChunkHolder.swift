@@ -65,7 +65,8 @@ public final class ChunkHolder: Sendable {
   ) throws {
     // The IDs stay empty, since each request names the IDs that the marker must have.
     var settings = ChunkStoreConfiguration(nodeID: "", clusterID: "", disks: disks)
-    (settings.threadsPerDisk, settings.packsChunks) = (threadsPerDisk, packsChunks)
+    settings.threadsPerDisk = threadsPerDisk
+    settings.packsChunks = packsChunks
     let epoch = try StoredEpoch(at: epochFile, files: files, pool: pool, log: log)
     self.checkPlace = checkPlace
     self.log = log
@@ -232,7 +233,8 @@ public final class ChunkHolder: Sendable {
     case .readHeaders: reply.response.headers = try await disk.headers(of: names).map(\.message)
     case .sample:
       let (chunks, corrupt) = try await disk.sample()
-      (reply.response.sampled, reply.response.corrupt) = (UInt32(chunks), UInt32(corrupt))
+      reply.response.sampled = UInt32(chunks)
+      reply.response.corrupt = UInt32(corrupt)
     default: throw .invalid("the node does not understand a request, and may run an older release")
     }
     return reply
@@ -248,7 +250,8 @@ public final class ChunkHolder: Sendable {
       entry.verified.withLock { $0 = marker }
       entry.failure.withLock { $0 = nil }
       var space = ChunkResponse.Space()
-      (space.totalBytes, space.availableBytes) = (found.totalBytes, found.availableBytes)
+      space.totalBytes = found.totalBytes
+      space.availableBytes = found.availableBytes
       space.device = entry.disk.device ?? 0
       if let inodes = found.availableInodes { space.availableInodes = inodes }
       return space
@@ -262,8 +265,10 @@ public final class ChunkHolder: Sendable {
 
   private func describe(_ entry: Entry) -> ChunkResponse.Disk {
     var disk = ChunkResponse.Disk()
-    (disk.name, disk.path) = (entry.configuration.id, entry.configuration.path.string)
-    (disk.minFreeBytes, disk.isStalled) = (entry.configuration.minFreeBytes, entry.isStalled.withLock { $0 })
+    disk.name = entry.configuration.id
+    disk.path = entry.configuration.path.string
+    disk.minFreeBytes = entry.configuration.minFreeBytes
+    disk.isStalled = entry.isStalled.withLock { $0 }
     disk.isConfigured = configured.contains { $0.disk === entry.disk }
     return disk
   }

@@ -75,15 +75,18 @@ extension ChunkFileName {
 
   var message: Varve_Chunk_V1_Name {
     var message = Varve_Chunk_V1_Name()
-    (message.folder, message.stripe) = (folder, name.stripe)
-    (message.chunk, message.version) = (UInt32(name.chunk), name.version)
+    message.folder = folder
+    message.stripe = name.stripe
+    message.chunk = UInt32(name.chunk)
+    message.version = name.version
     return message
   }
 }
 
 extension FoundChunk {
   init(_ message: ChunkResponse.Header, on disk: DiskNumber) throws(ChunkError) {
-    let (name, bytes) = (try ChunkFileName(message.name), message.header)
+    let name = try ChunkFileName(message.name)
+    let bytes = message.header
     self.init(
       disk: disk, folder: name.folder, name: name.name, fileBytes: Int(clamping: message.fileBytes),
       dataBytes: Int(clamping: message.dataBytes), modified: Timestamp(nanoseconds: message.modified),
@@ -92,10 +95,10 @@ extension FoundChunk {
 
   var message: ChunkResponse.Header {
     var message = ChunkResponse.Header()
-    (message.name, message.modified) = (
-      ChunkFileName(folder: folder, name: name).message, modified.nanoseconds
-    )
-    (message.fileBytes, message.dataBytes) = (UInt64(clamping: fileBytes), UInt64(clamping: dataBytes))
+    message.name = ChunkFileName(folder: folder, name: name).message
+    message.modified = modified.nanoseconds
+    message.fileBytes = UInt64(clamping: fileBytes)
+    message.dataBytes = UInt64(clamping: dataBytes)
     if case .success(let header) = header { header.append(to: &message.header) }
     return message
   }
@@ -108,14 +111,19 @@ extension ChunkResponse {
     self.init()
     switch error {
     case .file(.failed(let operation, let path, _, _, let number)):
-      (failure, reason, self.path, errorNumber) = (
-        .systemCall, operation.rawValue, path.string, number.rawValue
-      )
+      failure = .systemCall
+      reason = operation.rawValue
+      self.path = path.string
+      errorNumber = number.rawValue
     case .file(.fileTooLarge(let path, let bytes, _)):
-      (failure, self.path, fileBytes) = (.tooLong, path.string, UInt64(bytes))
+      failure = .tooLong
+      self.path = path.string
+      fileBytes = UInt64(bytes)
     case .disk(.stalled): failure = .stalled
     case .fenced: failure = .fenced
-    default: (failure, reason) = (.other, "\(error)")
+    default:
+      failure = .other
+      reason = "\(error)"
     }
   }
 

@@ -23,8 +23,10 @@ extension ChunkStore {
       guard let disk, let holder = disk.holder else { throw ChunkError.holder("no node has the disk") }
       var chunk = StripeLocation.Chunk()
       chunk.request = ChunkRequest(.write, on: disk.marker, [stripe.fileName(ofChunk: index)])
-      (chunk.holder, chunk.request.fileID) = (holder.id, location.fileID)
-      (chunk.request.epoch, chunk.request.session) = (holder.token.epoch, holder.token.session)
+      chunk.holder = holder.id
+      chunk.request.fileID = location.fileID
+      chunk.request.epoch = holder.token.epoch
+      chunk.request.session = holder.token.session
       location.chunks.append(chunk)
     }
     do {

@@ -32,7 +32,8 @@ public final class ChunkTickets: Sendable {
 
   public func ticket(forChunk chunk: Int, of location: StripeLocation, user: String) throws -> ByteBuffer {
     var ticket = Varve_Chunk_V1_Ticket()
-    (ticket.location, ticket.user) = (location, user)
+    ticket.location = location
+    ticket.user = user
     ticket.location.chunks = [location.chunks[chunk]]
     ticket.expiry = time.monotonic.advanced(by: Self.lifetime).nanoseconds
     let body = try ticket.serializedBytes()

@@ -38,7 +38,10 @@ public final class HolderClient: Sendable {
   private let bytesInFlight = LockedValue(0)
 
   public init(of id: String, _ transport: any ChunkTransport, epoch: UInt32, time: any TimeSource) {
-    (self.id, self.transport, self.epoch, self.time) = (id, transport, epoch, time)
+    self.id = id
+    self.transport = transport
+    self.epoch = epoch
+    self.time = time
   }
 
   /// The disks of the holder's configuration, as of its last heartbeat.
@@ -70,12 +73,17 @@ public final class HolderClient: Sendable {
   /// Finds out whether the holder responds, and which disks it has.
   public func sendHeartbeat() async {
     var request = ChunkRequest()
-    (request.operation, request.epoch) = (.heartbeat, epoch)
+    request.operation = .heartbeat
+    request.epoch = epoch
     if let assignment = state.withLock({ $0.assignment }) { request.assignment = assignment }
     do {
       let disks = try await transport.send(request, content: [], within: Self.heartbeatTimeout).response.disks
       let stalled = Set(disks.filter(\.isStalled).map(\.name))
-      state.withLock { ($0.unreachableSince, $0.disks, $0.stalled) = (nil, disks, stalled) }
+      state.withLock {
+        $0.unreachableSince = nil
+        $0.disks = disks
+        $0.stalled = stalled
+      }
     } catch {
       recordUnreachable()
     }
@@ -104,7 +112,8 @@ public final class HolderClient: Sendable {
   ) async throws(ChunkError) -> ChunkReply {
     if case .beyondStall(let duration) = patience { await wait(for: request.disk, atMost: duration) }
     var request = request
-    (request.epoch, request.contentBytes) = (epoch, UInt32(content.reduce(0) { $0 + $1.count }))
+    request.epoch = epoch
+    request.contentBytes = UInt32(content.reduce(0) { $0 + $1.count })
     let cost = ChunkProtocol.cost(of: request)
     do { try await budget.acquire(cost) } catch { throw .notRun(.cancelled) }
     bytesInFlight.withLock { $0 += cost }
@@ -168,15 +177,20 @@ public final class HolderClient: Sendable {
 extension ChunkRequest {
   init(_ operation: Operation, on marker: DiskMarker, _ names: [ChunkFileName] = []) {
     self.init()
-    (self.operation, self.names) = (operation, names.map(\.message))
-    (disk, nodeID, clusterID) = (marker.diskID, marker.nodeID, marker.clusterID)
+    self.operation = operation
+    self.names = names.map(\.message)
+    disk = marker.diskID
+    nodeID = marker.nodeID
+    clusterID = marker.clusterID
   }
 
   /// Turns a READ into a READ_PART.
   func limited(to range: Range<Int>, dataBytes: Int) -> ChunkRequest {
     var request = self
-    (request.operation, request.dataBytes) = (.readPart, UInt32(clamping: dataBytes))
-    (request.offset, request.length) = (UInt32(clamping: range.lowerBound), UInt32(clamping: range.count))
+    request.operation = .readPart
+    request.dataBytes = UInt32(clamping: dataBytes)
+    request.offset = UInt32(clamping: range.lowerBound)
+    request.length = UInt32(clamping: range.count)
     request.fileBytesMaximum = UInt32(clamping: range.count + ChunkHeader.bytesMaximum)
     return request
   }

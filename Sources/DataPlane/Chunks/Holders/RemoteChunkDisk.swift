@@ -11,7 +11,9 @@ public struct HeldDisk: Sendable {
   public var holder: HolderClient?
 
   public init(_ configuration: DiskConfiguration, marker: DiskMarker, holder: HolderClient?) {
-    (self.configuration, self.marker, self.holder) = (configuration, marker, holder)
+    self.configuration = configuration
+    self.marker = marker
+    self.holder = holder
   }
 }
 
@@ -24,7 +26,10 @@ final class RemoteChunkDisk: ChunkDisk {
   private let onStall: @Sendable () -> Void
 
   init(_ disk: HeldDisk, onStall: @escaping @Sendable () -> Void) {
-    (holder, marker, number, self.onStall) = (disk.holder, disk.marker, disk.configuration.number, onStall)
+    holder = disk.holder
+    marker = disk.marker
+    number = disk.configuration.number
+    self.onStall = onStall
   }
 
   var isBusy: Bool { holder?.isBusy ?? false }

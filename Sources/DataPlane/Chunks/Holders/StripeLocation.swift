@@ -56,9 +56,13 @@ extension StripeLocation {
   /// Describes a stripe without its chunks.
   init(_ stripe: StoredStripe) {
     self.init()
-    (fileID, offset, checksum) = (stripe.fileID.text(), stripe.offset, stripe.checksum)
-    (contentBytes, shardBytes) = (UInt32(clamping: stripe.contentBytes), UInt32(clamping: stripe.shardBytes))
-    (dataChunks, parityChunks) = (UInt32(stripe.dataChunks), UInt32(stripe.parityChunks))
+    fileID = stripe.fileID.text()
+    offset = stripe.offset
+    checksum = stripe.checksum
+    contentBytes = UInt32(clamping: stripe.contentBytes)
+    shardBytes = UInt32(clamping: stripe.shardBytes)
+    dataChunks = UInt32(stripe.dataChunks)
+    parityChunks = UInt32(stripe.parityChunks)
   }
 
   /// Returns the stripe without its disks. Throws unless each request applies `operation` to one chunk.
@@ -102,11 +106,13 @@ extension StripeLocation {
   public func read(_ range: Range<Int>, ofChunkAt position: Int, through transports: Transports) async throws
     -> ByteBuffer
   {
-    let (stripe, request) = (try stripe(for: .read), chunks[position].request)
+    let stripe = try stripe(for: .read)
+    let request = chunks[position].request
     guard !range.isEmpty, range.upperBound <= stripe.shardBytes else {
       throw ChunkError.invalid("bytes \(range) of a chunk that has \(stripe.shardBytes)")
     }
-    let (holder, chunk) = (try transports(chunks[position].holder), Int(request.names[0].chunk))
+    let holder = try transports(chunks[position].holder)
+    let chunk = Int(request.names[0].chunk)
     if range.count < stripe.shardBytes, let layout = BlockChecksums(dataBytes: stripe.shardBytes) {
       let bytes = try await holder.execute(
         request.limited(to: layout.blocks(around: range), dataBytes: stripe.shardBytes), within: Self.timeout)

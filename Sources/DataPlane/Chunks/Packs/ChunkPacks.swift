@@ -12,7 +12,8 @@ final class ChunkPacks: Sendable {
   struct State {
     var table = PackTable()
     /// The table matches the disk while these counters are equal.
-    var (invalidations, loaded) = (1, 0)
+    var invalidations = 1
+    var loaded = 0
     /// False while `maintain` would find nothing to do.
     var needsMaintenance = false
     var damagedLocators: Set<FilePath> = []
@@ -59,9 +60,15 @@ final class ChunkPacks: Sendable {
     locatorChunksMinimum: Int = 8192, time: any TimeSource,
     random: any RandomSource, log: Logger
   ) {
-    (self.root, directory, self.files) = (root, root / Self.directoryName, files)
-    (self.isReadOnly, self.locatorChunksMinimum) = (isReadOnly, locatorChunksMinimum)
-    (self.unsynced, self.time, self.random, self.log) = (unsynced, time, random, log)
+    self.root = root
+    directory = root / Self.directoryName
+    self.files = files
+    self.isReadOnly = isReadOnly
+    self.locatorChunksMinimum = locatorChunksMinimum
+    self.unsynced = unsynced
+    self.time = time
+    self.random = random
+    self.log = log
   }
 
   /// Makes the next call read the packs again. It does not block.
@@ -88,7 +95,11 @@ final class ChunkPacks: Sendable {
         if wanted != loaded {
           work = Work()
           let table = try load(progress)
-          state.withLock { ($0.table, $0.loaded, $0.needsMaintenance) = (table, wanted, true) }
+          state.withLock {
+            $0.table = table
+            $0.loaded = wanted
+            $0.needsMaintenance = true
+          }
         }
         return try body(&work)
       }
@@ -124,7 +135,8 @@ final class ChunkPacks: Sendable {
   /// wins.
   private func load(_ progress: () -> Void) throws(FileError) -> PackTable {
     let names = try fileNames()
-    var (table, writesLocators) = (try loadLocators(among: names, progress), !isReadOnly)
+    var table = try loadLocators(among: names, progress)
+    var writesLocators = !isReadOnly
     for pack in Set(names.compactMap { Pack(fileName: $0) }).subtracting(table.packs.values.map(\.pack))
       .sorted()
     {
@@ -170,7 +182,8 @@ final class ChunkPacks: Sendable {
       return (entries, .sealed, bytes)
     }
     let length = min(bytes, Pack.bytesMaximum)
-    var (content, isWhole) = (ByteBuffer(capacity: length), length == bytes)
+    var content = ByteBuffer(capacity: length)
+    var isWhole = length == bytes
     for offset in stride(from: 0, to: length, by: Self.scanBlockBytes) {
       let count = min(Self.scanBlockBytes, length - offset)
       _ = try unlessUnreadable { () throws(FileError) in
@@ -332,7 +345,8 @@ final class ChunkPacks: Sendable {
   func append(_ chunks: [PackedChunk], replacing former: [PackRecord], syncs: Bool) throws(FileError) -> File
   {
     let (id, pack, start) = try openPack()
-    var (bytes, entries) = (ByteBuffer(), [PackEntry]())
+    var bytes = ByteBuffer()
+    var entries = [PackEntry]()
     for chunk in chunks {
       entries.append(PackEntry(name: chunk.name, offset: start + bytes.count, chunkBytes: chunk.bytes.count))
       pack.append(chunk, to: &bytes)
@@ -531,7 +545,9 @@ extension ChunkPacks {
 
   /// Runs `body` again if it meets a missing or damaged locator. `body` has to begin by loading the packs if
   /// that is due.
-  private func repeatingAfterLostLocator<Output>(_ body: () throws(FileError) -> Output) throws(FileError) -> Output {
+  private func repeatingAfterLostLocator<Output>(_ body: () throws(FileError) -> Output) throws(FileError)
+    -> Output
+  {
     for _ in 1..<Self.reloadsMaximum {
       do { return try body() } catch {
         if !error.isLostLocator { throw error }
@@ -653,7 +669,8 @@ extension ChunkPacks {
   /// Writes the next part of a locator. No file stays open between the steps, so that the disk can be
   /// unmounted.
   private func advance(_ builder: inout LocatorBuilder) throws(FileError) {
-    let (path, offset) = (directory / Self.unfinishedName, builder.locator.pages * PackLocator.pageBytes)
+    let path = directory / Self.unfinishedName
+    let offset = builder.locator.pages * PackLocator.pageBytes
     do throws(FileError) {
       let bytes = try builder.step(rows: 2 * locatorChunksMinimum) { older, number throws(FileError) in
         let page = try withFile(of: older) { file throws(FileError) in try older.read(page: number, in: file)
@@ -774,7 +791,9 @@ extension ChunkPacks {
     let id = reclaiming.id
     guard let usage = state.withLock({ $0.table.packs[id] }), usage.phase == .sealed else { return true }
     let pack = usage.pack
-    var (moved, former, bytes) = ([PackEntry](), [PackRecord](), 0)
+    var moved = [PackEntry]()
+    var former = [PackRecord]()
+    var bytes = 0
     while !reclaiming.entries.isEmpty, bytes < Self.stepBytes {
       let batch = Array(reclaiming.entries.suffix(Self.namesPerSearch))
       let found = try records(of: Set(batch.map(\.name)).map { $0...$0 }, progress)

@@ -25,9 +25,11 @@ struct PackedName: Hashable, Sendable {
       let stripe = UInt32(exactly: name.name.stripe & ~Self.firstPatch),
       let chunk = UInt8(exactly: name.name.chunk)
     else { return nil }
-    (fileID, version, self.stripe, topDirectory, self.chunk) = (
-      id, name.name.version, stripe, directory, chunk
-    )
+    fileID = id
+    version = name.name.version
+    self.stripe = stripe
+    topDirectory = directory
+    self.chunk = chunk
     isPatch = name.name.stripe >= Self.firstPatch
   }
 
@@ -63,11 +65,12 @@ struct PackedName: Hashable, Sendable {
     fileID = UUID(
       high: bytes.number(at: start, UInt64.self).byteSwapped,
       low: bytes.number(at: start + 8, UInt64.self).byteSwapped)
-    (version, stripe) = (bytes.number(at: start + 16), bytes.number(at: start + 24))
+    version = bytes.number(at: start + 16)
+    stripe = bytes.number(at: start + 24)
     let directory: UInt16 = bytes.number(at: start + 28)
-    (topDirectory, isPatch, chunk) = (
-      directory & ~Self.patchBit, directory & Self.patchBit != 0, bytes[start + 30]
-    )
+    topDirectory = directory & ~Self.patchBit
+    isPatch = directory & Self.patchBit != 0
+    chunk = bytes[start + 30]
     guard 1...FolderHash.topDirectories ~= Int(topDirectory) else { return nil }
   }
 
@@ -94,8 +97,12 @@ extension PackedName: Comparable {
   }
 
   private init(inTopDirectory number: Int, bits: UInt64) {
-    (topDirectory, version, fileID) = (UInt16(number), bits, UUID(high: bits, low: bits))
-    (isPatch, stripe, chunk) = (bits != 0, UInt32(clamping: bits), UInt8(clamping: bits))
+    topDirectory = UInt16(number)
+    version = bits
+    fileID = UUID(high: bits, low: bits)
+    isPatch = bits != 0
+    stripe = UInt32(clamping: bits)
+    chunk = UInt8(clamping: bits)
   }
 }
 
@@ -146,7 +153,10 @@ struct Pack: Hashable, Comparable, Sendable {
   let number: UInt64
   let salt: UInt32
 
-  init(number: UInt64, salt: UInt32) { (self.number, self.salt) = (number, salt) }
+  init(number: UInt64, salt: UInt32) {
+    self.number = number
+    self.salt = salt
+  }
 
   /// Returns nil unless the string is exactly the `fileName` of a pack.
   init?(fileName: String, suffix: String = ".pack") {
@@ -207,7 +217,8 @@ struct Pack: Hashable, Comparable, Sendable {
   /// Finds the intact records in the content of a pack, whatever is between them.
   func scan(_ content: ByteBuffer) -> [PackEntry] {
     content.withReadableBytes { bytes in
-      var (entries, offset): ([PackEntry], Int) = ([], 0)
+      var entries: [PackEntry] = []
+      var offset: Int = 0
       while offset + Self.recordHeaderBytes <= bytes.count {
         guard let entry = record(in: bytes, at: offset) else {
           offset += 1

@@ -42,10 +42,12 @@ struct PackLocator: Sendable {
   var pages = 0
   /// The range of the stripe versions in the locator. Versions rise with time, so most searches skip most
   /// locators, and the search for a new chunk skips all of them.
-  var (lowestVersion, highestVersion) = (UInt64.max, UInt64.min)
+  var lowestVersion = UInt64.max
+  var highestVersion = UInt64.min
 
   init(_ name: Pack, in directory: FilePath) {
-    (self.name, path) = (name, directory / (name.stem + Self.suffix))
+    self.name = name
+    path = directory / (name.stem + Self.suffix)
   }
 
   var damage: FileError { .unexpectedEnd(path: path, offset: 0, wanted: Self.pageBytes, got: 0) }
@@ -70,7 +72,8 @@ struct PackLocator: Sendable {
   mutating func readSummary(in files: any FileSystem) throws(FileError) {
     let file = try files.open(path, .read)
     let length = try file.status().bytes
-    var (end, summary) = (ByteBuffer(), ByteBuffer())
+    var end = ByteBuffer()
+    var summary = ByteBuffer()
     try file.read(exactly: 8, into: &end, at: max(0, length - 8))
     pages = Int(end.withReadableBytes { $0.number(at: 0, UInt32.self) })
     let count = length - pages * Self.pageBytes
@@ -91,7 +94,8 @@ struct PackLocator: Sendable {
         pack: Pack(number: bytes.number(at: start), salt: bytes.number(at: start + 8)), bytes: count(at: 12),
         liveBytes: count(at: 16), chunks: count(at: 20))
     }
-    (lowestVersion, highestVersion) = (bytes.number(at: end), bytes.number(at: end + 8))
+    lowestVersion = bytes.number(at: end)
+    highestVersion = bytes.number(at: end + 8)
     return true
   }
 
@@ -118,7 +122,8 @@ struct PackLocator: Sendable {
     guard bytes.count == Self.pageBytes, name.isIntact(bytes, 0..<bytes.count),
       Int(bytes.number(at: 0, UInt32.self)) == number, 1...Self.rowsPerPage ~= Int(bytes[5])
     else { return nil }
-    let (isLeaf, count) = (bytes[4] == 1, Int(bytes[5]))
+    let isLeaf = bytes[4] == 1
+    let count = Int(bytes[5])
     func row(at index: Int) -> Row? {
       let start = Self.pageHeaderBytes + index * Self.rowBytes
       let target = Int(bytes.number(at: start + Pack.indexEntryBytes, UInt32.self))
@@ -126,7 +131,8 @@ struct PackLocator: Sendable {
       guard target < (isLeaf ? members.count : number) else { return nil }
       return PackEntry(in: bytes, at: start).map { Row(entry: $0, target: target) }
     }
-    var (first, end) = (0, count)
+    var first = 0
+    var end = count
     while let names, first < end {
       let middle = (first + end) / 2
       guard let row = row(at: middle) else { return nil }
@@ -183,7 +189,8 @@ struct LocatorBuilder: Sendable {
   var isFinished: Bool { sources.isEmpty }
 
   init(_ empty: PackLocator, of table: PackTable, merging older: [PackLocator]) {
-    (locator, sources) = (empty, older.map { Source(locator: $0) })
+    locator = empty
+    sources = older.map { Source(locator: $0) }
     for id in (table.packsForLocator + older.flatMap { $0.members.compactMap(\.id) }).sorted() {
       guard let usage = table.packs[id] else { continue }
       indexes[id] = locator.members.count
@@ -204,7 +211,8 @@ struct LocatorBuilder: Sendable {
   mutating func step(rows maximum: Int, leaf: (PackLocator, Int) throws(FileError) -> [PackLocator.Row])
     throws(FileError) -> ByteBuffer
   {
-    var (bytes, work) = (ByteBuffer(), 0)
+    var bytes = ByteBuffer()
+    var work = 0
     while work < maximum {
       if let index = sources.firstIndex(where: { $0.rows.isEmpty }) {
         guard let older = sources[index].locator, sources[index].nextPage < older.pages else {

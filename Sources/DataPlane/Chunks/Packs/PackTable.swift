@@ -60,7 +60,8 @@ struct PackTable {
   mutating func add(_ pack: Pack, _ phase: Phase, bytes: Int) -> ID {
     packs[nextID] = Usage(pack: pack, phase: phase, bytes: bytes)
     if phase == .open { openID = nextID }
-    (nextID, nextNumber) = (nextID + 1, max(nextNumber, pack.number + 1))
+    nextID = nextID + 1
+    nextNumber = max(nextNumber, pack.number + 1)
     return nextID - 1
   }
 
@@ -78,7 +79,8 @@ struct PackTable {
         place.pack, pack, PackEntry(name: name, offset: Int(place.offset), chunkBytes: Int(place.chunkBytes))
       )
     }
-    let (first, places) = (names.lowerBound, places[Int(names.lowerBound.topDirectory)])
+    let first = names.lowerBound
+    let places = places[Int(names.lowerBound.topDirectory)]
     if first == names.upperBound { return record(first, places[first]).map { [$0] } ?? [] }
     return places.compactMap { record($0.key, $0.value) }
   }

@@ -39,7 +39,8 @@ public struct FileID: Hashable, Sendable {
     }
     guard digits.count > cookieDigits else { throw .tooShort }
     guard digits.count <= cookieDigits + 16 else { throw .tooLong }
-    var (key, cookie): (UInt64, UInt64) = (0, 0)
+    var key: UInt64 = 0
+    var cookie: UInt64 = 0
     var remaining = digits.count
     for digit in digits {
       guard let value = hexValue(digit) else { throw .badDigits(String(text)) }

@@ -83,7 +83,8 @@ struct NeedleBlock {
 
   /// Exponential search from `start`, then binary search.
   private func search(_ delta: UInt64, from start: Int, step: Int) -> Int {
-    var (low, high) = (start, start)
+    var low = start
+    var high = start
     var stride = 1
     if step > 0 {
       // Deltas before `low` are below `delta`; the last one is not.

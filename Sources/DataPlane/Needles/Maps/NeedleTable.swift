@@ -107,7 +107,8 @@ struct NeedleTable: ~Copyable {
   private func block(for key: UInt64) -> Int {
     // New needles have the highest IDs.
     if key >= firsts[blockCount - 1] { return blockCount - 1 }
-    var (low, high) = (0, blockCount)
+    var low = 0
+    var high = blockCount
     while high - low > 1 {
       let middle = (low + high) / 2
       if firsts[middle] <= key { low = middle } else { high = middle }
@@ -143,7 +144,8 @@ struct NeedleTable: ~Copyable {
 
   private mutating func insertBlock(_ block: NeedleBlock, first: UInt64, at index: Int) {
     if blockCount == blockCapacity {
-      let (oldFirsts, oldBlocks) = (firsts, blocks)
+      let oldFirsts = firsts
+      let oldBlocks = blocks
       blockCapacity *= 2
       firsts = .allocate(capacity: blockCapacity)
       blocks = .allocate(capacity: blockCapacity)

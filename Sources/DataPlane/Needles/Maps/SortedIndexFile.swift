@@ -51,7 +51,8 @@ public final class SortedIndexFile: Sendable {
       let first = firstKey(ofPage: page, mayWait: true), first <= id
     else { return nil }
     return withRows { rows in
-      var (low, high) = (firstRow(ofPage: page), min(count, firstRow(ofPage: page + 1)))
+      var low = firstRow(ofPage: page)
+      var high = min(count, firstRow(ofPage: page + 1))
       if id == first { return IndexEntry(rows, at: low * width.rowBytes, width: width) }
       low += 1
       while low < high {
@@ -74,7 +75,8 @@ public final class SortedIndexFile: Sendable {
   /// - Parameter mayWait: allows reading keys from the disk. Otherwise the result is nil when that is
   ///   necessary.
   private func page(for id: NeedleID, mayWait: Bool) -> Int? {
-    var (low, high) = (0, pageKeys.count)
+    var low = 0
+    var high = pageKeys.count
     while high - low > 1 {
       let middle = (low + high) / 2
       guard let key = firstKey(ofPage: middle, mayWait: mayWait) else { return nil }
@@ -93,7 +95,8 @@ public final class SortedIndexFile: Sendable {
   }
 
   private func isResident(_ row: Int) -> Bool {
-    let (start, last) = (row * width.rowBytes, (row + 1) * width.rowBytes - 1)
+    let start = row * width.rowBytes
+    let last = (row + 1) * width.rowBytes - 1
     return isResident(at: start)
       && (start / Self.pageBytes == last / Self.pageBytes || isResident(at: last))
   }

@@ -26,7 +26,9 @@ extension NeedleVolume {
     try await excludingCompaction { () async throws(NeedleError) in
       let (data, bytes) = try await stopWrites()
       var object = VolumeInfo.RemoteFile()
-      (object.backendType, object.backendID, object.key) = (name.type, name.id, key)
+      object.backendType = name.type
+      object.backendID = name.id
+      object.key = key
       object.fileBytes = UInt64(bytes)
       object.modifiedAt = UInt64(max(0, parts.time.wall.seconds))
       object.fileExtension = VolumeFile.data.rawValue
@@ -84,7 +86,8 @@ extension NeedleVolume {
     let remote = RemoteData(object: object, storage: storage).file
     try await onReaders { () throws(NeedleError) in
       for offset in [0, max(0, bytes - 4096)] {
-        var (local, uploaded) = (ByteBuffer(), ByteBuffer())
+        var local = ByteBuffer()
+        var uploaded = ByteBuffer()
         let count = min(4096, bytes - offset)
         try NeedleError.wrapFileErrors { () throws(FileError) in
           try data.read(exactly: count, into: &local, at: offset)
@@ -177,7 +180,9 @@ extension NeedleVolume {
     _ object: VolumeInfo.RemoteFile, from storage: any RemoteStorage, _ concurrency: Int?,
     _ onProgress: @escaping TransferProgressHandler
   ) async throws(NeedleError) {
-    let (bytes, target, files) = (Int(clamping: object.fileBytes), paths.path(.data), parts.files)
+    let bytes = Int(clamping: object.fileBytes)
+    let target = paths.path(.data)
+    let files = parts.files
     let (data, temporary) = try await onDisks { () throws(NeedleError) in
       try NeedleError.wrapFileErrors { () throws(FileError) in
         try files.createTemporaryFile(in: target.parent, for: target.name)

@@ -61,7 +61,8 @@ public struct IndexCheck: Sendable {
       sequence = RecordSequence(end: firstOffset)
       for record in try Self.sortedRecords(file, bytes: bytes, version, width) { _ = sequence.append(record) }
     }
-    (faults, gap) = (sequence.faults, sequence.gap)
+    faults = sequence.faults
+    gap = sequence.gap
     if bytes != rowCount * width.rowBytes { faults.add(.length(bytes, rows: rowCount * width.rowBytes)) }
   }
 
@@ -69,7 +70,8 @@ public struct IndexCheck: Sendable {
     _ file: File, bytes: Int, _ version: NeedleVersion, _ width: OffsetWidth
   ) throws(FileError) -> [IndexedRecord] {
     var records: [IndexedRecord] = []
-    var (iterator, rowNumber) = (IndexIterator(file, bytes: bytes, width: width), 0)
+    var iterator = IndexIterator(file, bytes: bytes, width: width)
+    var rowNumber = 0
     while let row = try iterator.next() {
       rowNumber += 1
       if let record = IndexedRecord(row, rowNumber: rowNumber, version) { records.append(record) }
@@ -116,7 +118,10 @@ private struct RecordSequence {
     } else if range.lowerBound > end, gap == nil {
       gap = end..<range.lowerBound
     }
-    if range.upperBound > end { (end, last) = (range.upperBound, record) }
+    if range.upperBound > end {
+      end = range.upperBound
+      last = record
+    }
     return true
   }
 }

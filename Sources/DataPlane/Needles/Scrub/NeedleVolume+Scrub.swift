@@ -214,7 +214,9 @@ public struct BackgroundRateLimiter: Sendable {
   ///   - bytesPerSecond: rate limit; nil for none.
   ///   - threads: low-priority threads for the work; nil for those of the volume.
   public init(bytesPerSecond: Int?, _ time: any TimeSource, on threads: BlockingPool? = nil) {
-    (self.bytesPerSecond, self.time, self.threads) = (bytesPerSecond, time, threads)
+    self.bytesPerSecond = bytesPerSecond
+    self.time = time
+    self.threads = threads
     throttle = Throttle(perSecond: bytesPerSecond, time: time)
   }
 

@@ -12,7 +12,8 @@ struct RecordCheck: Sendable {
   private static let sliceBytes = 4 << 20
 
   init(_ volume: NeedleVolume, _ content: VolumeFiles, indexBytes: Int) {
-    (self.volume, self.content) = (volume, content)
+    self.volume = volume
+    self.content = content
     rows = IndexIterator(content.index, bytes: indexBytes, width: volume.parts.offsetWidth)
   }
 

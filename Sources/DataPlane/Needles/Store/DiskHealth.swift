@@ -72,7 +72,8 @@ extension VolumeStore {
     onChange: @escaping @Sendable (DiskLocation) -> Void
   ) throws(PoolError) {
     for location in locations {
-      let (files, time) = (parts.files, parts.time)
+      let files = parts.files
+      let time = parts.time
       let isBusy = location.state.withLock { state in
         defer { state.isProbing = true }
         return state.isProbing

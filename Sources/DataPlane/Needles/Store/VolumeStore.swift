@@ -323,7 +323,8 @@ extension VolumeStore {
   /// Deletes volumes some time after their TTL is over.
   private func sweepExpired(_ report: (NeedleVolume, ExpiryStep) -> Void) async throws(NeedleError) {
     guard let limit = volumeBytesLimit, limit > 0 else { return }
-    let (now, start) = (nowSeconds, parts.time.monotonic)
+    let now = nowSeconds
+    let start = parts.time.monotonic
     for location in locations {
       for volume in location.volumes where volume.seemsExpired(at: now) && !volume.isCompacting {
         if volume.expiry == nil {
@@ -512,7 +513,9 @@ extension VolumeStore {
   ) async throws(NeedleError) {
     if volume.isCompacting { throw .compacting(volume.id) }
     remove(volume, from: location)
-    let (paths, files, orphans) = (volume.paths, parts.files, parts.orphanedObjects)
+    let paths = volume.paths
+    let files = parts.files
+    let orphans = parts.orphanedObjects
     let hasObjects = !volume.info.files.isEmpty
     let objects = keepsRemoteData ? [] : volume.info.files
     try await volume.close()
@@ -538,7 +541,8 @@ extension VolumeStore {
   public func configure(_ id: VolumeID, placement: ReplicaPlacement) async throws(NeedleError) {
     try await withLock { [self] () async throws(NeedleError) in
       guard let (_, volume) = copies(of: id).first else { throw .volumeNotFound(id) }
-      let (path, files) = (volume.paths.path(.info), parts.files)
+      let path = volume.paths.path(.info)
+      let files = parts.files
       var info = volume.info
       info.replication = placement.description
       try await unmountLocked(id)
@@ -566,7 +570,8 @@ extension VolumeStore {
       if volume.paths.indexDirectory == location.indexPath { return }
       await volume.waitForCompaction()
       try await volume.close()
-      let (parts, old) = (parts, volume.paths)
+      let parts = parts
+      let old = volume.paths
       let moved = try await onPool { () throws(NeedleError) in
         var paths = old
         paths.indexDirectory = location.indexPath

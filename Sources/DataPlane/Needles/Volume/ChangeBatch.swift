@@ -279,7 +279,8 @@ struct StoredNeedle {
   ///
   /// - Parameter now: in nanoseconds since 1970.
   func isSame(as needle: Needle, now: UInt64) throws(NeedleError) -> Bool {
-    let (size, version) = (Int(row.size), content.superblock.version)
+    let size = Int(row.size)
+    let version = content.superblock.version
     // A TTL begins again with each write.
     guard needle.ttl.isNone, needle.bodyBytes(version: version) == size else { return false }
     let checksum = try read(at: row.offset + NeedleVersion.headerBytes + size, count: 4)

@@ -31,7 +31,8 @@ final class CompactionWriter: @unchecked Sendable {
   /// Starts a copy of the needles that the index has now. Writes continue meanwhile.
   init(_ volume: NeedleVolume, minimumFreeBytes: Int) throws(NeedleError) {
     self.volume = volume
-    let (content, files) = (try volume.openContent(), volume.parts.files)
+    let content = try volume.openContent()
+    let files = volume.parts.files
     self.content = content
     window = RecordWindow(content.data)
     width = volume.parts.offsetWidth
@@ -136,7 +137,9 @@ struct CompactionCatchUp {
 
   func run() throws(NeedleError) {
     let content = try volume.openContent()
-    let (paths, files, width) = (volume.paths, volume.parts.files, volume.parts.offsetWidth)
+    let paths = volume.paths
+    let files = volume.parts.files
+    let width = volume.parts.offsetWidth
     guard content.superblock.compactionRevision == checkpoint.revision else {
       throw .compactionFailed(volume.id, "the volume was vacuumed meanwhile")
     }

@@ -18,8 +18,11 @@ struct IndexAudit {
     _ volume: NeedleVolume, _ content: VolumeFiles, dataBytes: Int, indexBytes: Int
   ) throws(NeedleError) {
     if volume.statistics.readOnly.contains(.damaged) { throw .damaged(volume.id) }
-    (id, width) = (volume.id, volume.parts.offsetWidth)
-    (self.content, self.dataBytes, self.indexBytes) = (content, dataBytes, indexBytes)
+    id = volume.id
+    width = volume.parts.offsetWidth
+    self.content = content
+    self.dataBytes = dataBytes
+    self.indexBytes = indexBytes
   }
 
   /// Reads the index and checks it. Blocks.

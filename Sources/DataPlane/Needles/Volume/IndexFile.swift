@@ -97,7 +97,9 @@ struct IndexIterator: Sendable {
 
   /// Reads the first `bytes` of a file.
   init(_ file: File, bytes: Int, width: OffsetWidth) {
-    (self.file, self.width, end) = (file, width, bytes)
+    self.file = file
+    self.width = width
+    end = bytes
   }
 
   /// The next row; nil at the end. An incomplete row is ignored.

@@ -71,7 +71,8 @@ extension NeedleVolume {
   public func openBody(
     _ location: NeedleLocation, isChecked: Bool = false
   ) async throws(NeedleError) -> NeedleBody {
-    let (file, verifiedChecksums) = (location.content.data, location.content.verifiedChecksums)
+    let file = location.content.data
+    let verifiedChecksums = location.content.verifiedChecksums
     do {
       let cached = try frame(location, at: location.offset) { offset, count throws(NeedleError) in
         try readCached(file, at: offset, count: count)

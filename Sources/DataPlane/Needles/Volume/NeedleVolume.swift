@@ -186,7 +186,8 @@ public final class NeedleVolume: Sendable {
     let path = paths.path(.sortedIndex)
     if try parts.files.exists(path) {
       let old = try SortedIndexFile(parts.files.open(path, .read), width: parts.offsetWidth)
-      var (count, isSame) = (0, true)
+      var count = 0
+      var isSame = true
       rows.forEach { row in
         guard row.isLive else { return }
         isSame = isSame && count < old.count && old[count] == row
@@ -212,7 +213,6 @@ public final class NeedleVolume: Sendable {
 
 // Group commit: callers queue their changes, and all that are queued are written and synced together. A few
 // small needles are written on the caller's event loop; whatever may block runs on a thread of the pool.
-
 
 /// Result of a write.
 public enum NeedleWrite: Hashable, Sendable {
@@ -318,7 +318,8 @@ extension NeedleVolume {
   /// Drains the queue on the caller's event loop as long as that does not block, and leaves the rest to the
   /// pool.
   private func drainInline() {
-    let (writer, time) = (writer.value, parts.time)
+    let writer = writer.value
+    let time = parts.time
     for _ in 0..<VolumeLimits.inlineTurnsMaximum where EventLoop.current != nil {
       guard writer.dequeue(from: self) else { return }
       let start = time.monotonic
@@ -589,7 +590,8 @@ extension NeedleVolume {
     let content = try openContent()
     let rowBytes = parts.offsetWidth.rowBytes
     let count = state.withLock { $0.indexBytes } / rowBytes
-    var (low, high) = (0, count)
+    var low = 0
+    var high = count
     var found: Int?
     while low < high {
       let middle = (low + high) / 2
@@ -775,7 +777,8 @@ extension NeedleVolume {
       return report
     } catch {
       state.withLock { $0.compaction = .none }
-      let (paths, files) = (paths, parts.files)
+      let paths = paths
+      let files = parts.files
       do {
         try await onPool { () throws(NeedleError) in
           try NeedleError.wrapFileErrors { () throws(FileError) in try paths.removeCompactedCopy(files) }

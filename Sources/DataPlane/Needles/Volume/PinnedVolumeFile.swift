@@ -63,7 +63,8 @@ public struct PinnedVolumeFile: Sendable {
     guard volume[0].file.path.has(.index), volume.count(where: { $0.file.path.has(.data) }) == 1,
       let data = volume.firstIndex(where: { $0.file.path.has(.data) })
     else { return volume }
-    var (volume, bytes) = (volume, ByteBuffer())
+    var volume = volume
+    var bytes = ByteBuffer()
     try volume[data].file.read(into: &bytes, count: Superblock.bytes, at: 0)
     // A damaged volume is copied as it is.
     guard let version = try? Superblock(parsing: bytes.readable).version else { return volume }
@@ -86,7 +87,8 @@ public struct PinnedVolumeFile: Sendable {
 
   private func farthestRow(_ width: OffsetWidth) throws(FileError) -> IndexEntry? {
     let rows = status.bytes / width.rowBytes
-    var (farthest, bytes) = (IndexEntry?.none, ByteBuffer())
+    var farthest = IndexEntry?.none
+    var bytes = ByteBuffer()
     for first in stride(from: 0, to: rows, by: Self.rowsPerRead) {
       let count = min(Self.rowsPerRead, rows - first)
       bytes.clear()

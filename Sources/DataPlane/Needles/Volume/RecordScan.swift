@@ -120,7 +120,8 @@ struct RecordScan {
   /// The size for the row of an invalid record; nil if the bytes do not look like a whole record. With a row,
   /// reading the needle fails, and neither reports it as missing nor returns an older version.
   private func sizeOfDamagedRecord(_ head: Head) -> Int32? {
-    let (size, gap) = (head.header.size, nextIntact - head.offset)
+    let size = head.header.size
+    let gap = nextIntact - head.offset
     let length = version.recordBytes(size: size)
     if size > 0, length == gap || (length < gap && head.agrees(with: size)) { return size }
     guard nextIntact < end,

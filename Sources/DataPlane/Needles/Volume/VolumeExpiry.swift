@@ -43,18 +43,22 @@ public struct VolumeExpiry: Hashable, Sendable {
   }
 
   private init(of volume: NeedleVolume, _ scan: ExpiryScan) {
-    let (statistics, needles) = (scan.statistics, scan.witnesses)
-    let (ttl, described) = (volume.ttl, volume.info.expiresAt)
+    let statistics = scan.statistics
+    let needles = scan.witnesses
+    let ttl = volume.ttl
+    let described = volume.info.expiresAt
     let now = UInt64(max(0, volume.parts.time.wall.seconds))
     dataBytes = statistics.dataBytes
     // Needles of version 1 have no fields.
     let witnesses = volume.version == .one ? [] : needles ?? []
     if let lasting = witnesses.first(where: \.ttl.isNone) {
-      (end, conflict) = (nil, "needle \(lasting.id) has no TTL")
+      end = nil
+      conflict = "needle \(lasting.id) has no TTL"
       return
     }
     if needles?.isEmpty == true && described == 0 {
-      (end, conflict) = (nil, "its needles cannot be read, and its .vif has no expiry")
+      end = nil
+      conflict = "its needles cannot be read, and its .vif has no expiry"
       return
     }
     let longest = witnesses.max { $0.ttl.seconds < $1.ttl.seconds }
@@ -84,7 +88,8 @@ extension NeedleVolume {
 
   /// True if the TTL in the superblock has passed since the last change. An empty volume never expires.
   func seemsExpired(at now: UInt64) -> Bool {
-    let (ttl, statistics) = (ttl, statistics)
+    let ttl = ttl
+    let statistics = statistics
     return !ttl.isNone && statistics.dataBytes > Superblock.bytes
       && now > statistics.lastModified + ttl.seconds
   }
@@ -115,7 +120,8 @@ struct ExpiryScan: Sendable {
     guard content.superblock.compactionRevision == revision,
       volume.statistics.indexBytes == statistics.indexBytes
     else { return try ExpiryScan(volume) }
-    let (width, count) = (volume.parts.offsetWidth, min(unread.count, Self.sliceRows))
+    let width = volume.parts.offsetWidth
+    let count = min(unread.count, Self.sliceRows)
     let rows = try volume.read(
       content.index, at: unread.lowerBound * width.rowBytes, count: count * width.rowBytes)
     var next = self

@@ -38,7 +38,8 @@ final class VolumeFiles: Sendable {
 
   deinit {
     // Closing an unlinked file frees its blocks, which takes too long for an event loop.
-    let (data, index) = (data, index)
+    let data = data
+    let index = index
     do {
       try parts.pool.start { withExtendedLifetime((data, index)) {} }
     } catch {

@@ -46,7 +46,9 @@ struct VolumeLoader {
     if info == nil, !readOnly.contains(.unwritable) {
       try description.store(parts.files, at: paths.path(.info))
     }
-    let (dataEnd, indexEnd, lastAppendedAt) = (report.dataBytes, report.indexBytes, report.lastAppendedAt)
+    let dataEnd = report.dataBytes
+    let indexEnd = report.indexBytes
+    let lastAppendedAt = report.lastAppendedAt
     let state = VolumeState(
       content: content, map: report.takeMap(), dataBytes: dataEnd, indexBytes: indexEnd,
       lastAppendedAt: lastAppendedAt, lastModified: modified, writtenAt: modified, readOnly: readOnly,
@@ -141,7 +143,8 @@ struct VolumeLoader {
   private mutating func openIndex(
     _ data: File, _ dataBytes: Int, _ superblock: Superblock, _ versionConflict: NeedleError?
   ) throws(NeedleError) -> File {
-    let (files, directory) = (parts.files, paths.directory)
+    let files = parts.files
+    let directory = paths.directory
     let beside = directory / (paths.name + VolumeFile.index.rawValue)
     let bytes = try NeedleError.wrapFileErrors { () throws(FileError) in
       // An existing index beside the data remains there, even if new ones have another directory.

@@ -91,7 +91,8 @@ struct RequestCounts {
     if !client.isRefused {
       client.count += 1
       if client.count > limits.requestsMaximum {
-        (client.isRefused, client.end) = (true, now + Int64(limits.refusalSeconds))
+        client.isRefused = true
+        client.end = now + Int64(limits.refusalSeconds)
       }
     }
     clients[name] = client

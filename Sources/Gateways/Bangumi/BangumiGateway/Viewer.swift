@@ -72,7 +72,8 @@ struct AccessTokenMiddleware: Middleware {
     guard parts.count == 2, parts[0] == "Bearer" else {
       throw refused("the header Authorization must have the form \"Bearer TOKEN\"")
     }
-    let (token, now) = (String(parts[1]), time.wall.milliseconds / 1000)
+    let token = String(parts[1])
+    let now = time.wall.milliseconds / 1000
     if let cached = cache.withLock({ $0[token] }), cached.until > now { return cached.viewer }
 
     let date = Timestamp(nanoseconds: now * 1_000_000_000).description.prefix(19).replacing("T", with: " ")

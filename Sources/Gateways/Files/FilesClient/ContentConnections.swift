@@ -37,7 +37,10 @@ final class ContentConnections: @unchecked Sendable {
   private var nodes: [Node]
 
   init(to addresses: [HostPort], _ tls: TLSClientContext, on loop: EventLoop, logger: Logger) {
-    (nodes, self.tls, self.loop, self.logger) = (addresses.map { Node(address: $0) }, tls, loop, logger)
+    nodes = addresses.map { Node(address: $0) }
+    self.tls = tls
+    self.loop = loop
+    self.logger = logger
   }
 
   /// Appends the responses to `content`, up to the first that fails. All nodes work at the same time.
@@ -52,7 +55,10 @@ final class ContentConnections: @unchecked Sendable {
     let route = parts.map { part in nodes.firstIndex { $0.id == part.holder } ?? near }.prefix {
       !isAvoided($0)
     }
-    var (links, current, valid, hasGap) = ([Int: Link](), near, content.count, false)
+    var links = [Int: Link]()
+    var current = near
+    var valid = content.count
+    var hasGap = false
     do {
       for node in Set(route) {
         current = node
@@ -106,7 +112,8 @@ final class ContentConnections: @unchecked Sendable {
     for node in nodes.indices {
       nodes[node].probe?.cancel()
       await nodes[node].probe?.value
-      (nodes[node].idle, nodes[node].avoidedUntil) = ([], .never)
+      nodes[node].idle = []
+      nodes[node].avoidedUntil = .never
     }
   }
 
@@ -120,7 +127,9 @@ final class ContentConnections: @unchecked Sendable {
   }
 
   private func link(to node: Int) async throws(NetworkError) -> Link {
-    let (now, address, deadline) = (loop.now, nodes[node].address, loop.deadline(in: Self.timeout))
+    let now = loop.now
+    let address = nodes[node].address
+    let deadline = loop.deadline(in: Self.timeout)
     nodes[node].idle.removeAll { $0.expiry < now }
     if let link = nodes[node].idle.popLast() { return link }
     let connection = try await loop.connect(toHost: address.host, port: address.port, until: deadline)
@@ -145,6 +154,7 @@ final class ContentConnections: @unchecked Sendable {
     logger.debug(
       "content connection failed", ["node": .describing(nodes[node].address), "cause": .error(error)])
     nodes[node].avoidedUntil = loop.deadline(in: Self.avoidance)
-    (nodes[node].id, nodes[node].idle) = (nil, [])
+    nodes[node].id = nil
+    nodes[node].idle = []
   }
 }

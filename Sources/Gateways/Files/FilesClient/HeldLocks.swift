@@ -72,7 +72,8 @@ extension [HeldLocks.Entry] {
   }
 
   fileprivate func parts(of range: Range<UInt64>, _ owner: LockOwner) -> [HeldLocks.Part] {
-    var (parts, start) = ([HeldLocks.Part](), range.lowerBound)
+    var parts = [HeldLocks.Part]()
+    var start = range.lowerBound
     let held = map(\.lock).filter { $0.owner == owner && $0.range.overlaps(range) }
     for lock in held.sorted(by: { $0.range.lowerBound < $1.range.lowerBound }) {
       let part = lock.range.clamped(to: range)

@@ -147,7 +147,9 @@ final class NodeConnector: Sendable {
   // MARK: Connecting
 
   private func run() async {
-    var (node, backoff, last) = (0, Limit.backoff, NodeSession?.none)
+    var node = 0
+    var backoff = Limit.backoff
+    var last = NodeSession?.none
     while !Task.isCancelled {
       switch state.withLock({ $0.stage }) {
       case .closed: return
@@ -203,7 +205,8 @@ final class NodeConnector: Sendable {
     let reconnects = last != nil
     do {
       var request = Wormfs_OpenSessionRequest()
-      (request.previous, request.client) = (last?.name ?? "", client)
+      request.previous = last?.name ?? ""
+      request.client = client
       let call = try await channels.start(
         Wormfs_WormFSService.Methods.openSession, GRPCCallOptions(timeout: Limit.callTimeout), node: node,
         lane: .main)

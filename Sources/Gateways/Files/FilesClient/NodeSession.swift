@@ -66,7 +66,8 @@ final class NodeSession: Sendable {
       throw .failed(FileOperationError(.inputOutput, "the node sent an invalid session"))
     }
     address = Atomic(node)
-    (offersDirectReads, recordsRequests) = (response.directReads, response.recordsRequests)
+    offersDirectReads = response.directReads
+    recordsRequests = response.recordsRequests
     opened = Timestamp(response.now) ?? Timestamp(nanoseconds: 0)
     self.channels = channels
     self.namespace = namespace
@@ -107,7 +108,8 @@ final class NodeSession: Sendable {
   func outcome(of doubt: RemoteFileSystem.Doubt) async throws(CallError) -> RequestOutcome {
     guard recordsRequests, doubt.session.recordsRequests else { return .unknown }
     var request = Wormfs_CheckRequestRequest()
-    (request.namespace, request.request) = (doubt.session.namespace.bytes, doubt.request)
+    request.namespace = doubt.session.namespace.bytes
+    request.request = doubt.request
     request.sentAfter = Wormfs_Time(max(doubt.session.opened, doubt.lastSeenChange))
     let response = try await call(Wormfs_WormFSService.Methods.checkRequest, request)
     switch response.outcome {

@@ -129,7 +129,8 @@ final class OpenFiles: Sendable {
 
   /// Opens all files in a new session, reclaims their locks, and repeats the writes that the node may have lost.
   func restore(in session: NodeSession) async throws(CallError) {
-    let (files, held) = (all.filter { !$0.hasFailed }, locks.all)
+    let files = all.filter { !$0.hasFailed }
+    let held = locks.all
     if files.isEmpty { return }
     let unopened = try await failures(of: files) { file throws(CallError) in
       try file.attach(try await self.open(file, file.mode, in: session), in: session)
@@ -176,9 +177,11 @@ final class OpenFiles: Sendable {
   private func failures<Item: Sendable>(
     of items: [Item], _ body: @escaping @Sendable (Item) async throws(CallError) -> Void
   ) async throws(CallError) -> [(Item, FileOperationError)] {
-    var (failures, loss) = ([(Item, FileOperationError)](), CallError?.none)
+    var failures = [(Item, FileOperationError)]()
+    var loss = CallError?.none
     await withTaskGroup(of: (Item, CallError?).self) { group in
-      var (waiting, running) = (items[...], 0)
+      var waiting = items[...]
+      var running = 0
       while true {
         while loss == nil, running < Self.restoringMaximum, let item = waiting.popFirst() {
           running += 1
@@ -294,12 +297,14 @@ extension OpenFiles {
   private func tryRepeating(_ file: RemoteFile, through handle: ByteBuffer, in session: NodeSession)
     async throws(CallError) -> Bool
   {
-    let (writes, appends) = (file.writes, file.mode.contains(.append))
+    let writes = file.writes
+    let appends = file.mode.contains(.append)
     if !writes.contains(where: \.isDone) { return true }
     if writes.contains(where: \.isTruncation) {
       // The generation does not show what others have written and not flushed.
       var request = Wormfs_HandleRequest()
-      (request.handle, request.brief) = (handle, true)
+      request.handle = handle
+      request.brief = true
       _ = try await session.call(Methods.flush, request)
     }
     var query = Wormfs_GetAttrRequest()
@@ -362,14 +367,18 @@ extension OpenFiles {
     if repetition.truncates {
       var request = Wormfs_TruncateRequest()
       request.ref.handle = handle
-      (request.expectedGeneration, expected) = (expected, 0)
+      request.expectedGeneration = expected
+      expected = 0
       if session.isAdmin { request.caller = Wormfs_Caller(file.caller) }
       _ = try await session.call(Methods.truncate, request)
     }
     for run in Repetition.runs(of: repetition.missing) {
       var request = Wormfs_WriteRequest()
-      (request.handle, request.offset, request.brief) = (handle, run[0].offset, true)
-      (request.expectedGeneration, expected) = (expected, 0)
+      request.handle = handle
+      request.offset = run[0].offset
+      request.brief = true
+      request.expectedGeneration = expected
+      expected = 0
       let call = try await session.start(Methods.write)
       _ = try await call.call { () throws(GRPCStatus) in
         for part in run {

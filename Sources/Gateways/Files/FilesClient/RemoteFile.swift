@@ -89,7 +89,9 @@ final class RemoteFile: Sendable {
   func attach(_ opened: OpenFiles.Opened, in session: NodeSession) throws(CallError) {
     try state.withLock { (state) throws(CallError) in
       if session.isAbandoned { throw .sessionEnded }
-      (state.handle, state.reopened, state.session) = (opened.handle, opened.attributes, session)
+      state.handle = opened.handle
+      state.reopened = opened.attributes
+      state.session = session
       if !state.writes.isEmpty { state.isVersionOutdated = true }
     }
   }
@@ -127,7 +129,12 @@ final class RemoteFile: Sendable {
   /// The content as the node has last reported it to this client.
   var version: ContentVersion {
     get { state.withLock { $0.version } }
-    set { state.withLock { ($0.version, $0.isVersionOutdated) = (newValue, false) } }
+    set {
+      state.withLock {
+        $0.version = newValue
+        $0.isVersionOutdated = false
+      }
+    }
   }
 
   /// True if this client has written since, without getting the attributes back.
@@ -166,11 +173,13 @@ final class RemoteFile: Sendable {
       guard var write = state.writes[number] else { return }
       state.end = attributes?.size ?? max(state.end, write.end)
       if let attributes {
-        (write.generation, state.generation) = (attributes.generation, attributes.generation)
+        write.generation = attributes.generation
+        state.generation = attributes.generation
       } else {
         state.isVersionOutdated = true
       }
-      (write.formerSize, write.isDone) = (min(write.formerSize, state.end), true)
+      write.formerSize = min(write.formerSize, state.end)
+      write.isDone = true
       state.writes[number] = write
     }
   }

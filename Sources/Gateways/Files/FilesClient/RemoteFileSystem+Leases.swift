@@ -17,7 +17,8 @@ extension RemoteFileSystem: DirectoryLeasing {
       // A new block tells the files that are created after the loss of a lock from those before it.
       let losses = self.files.lockLosses
       let hasLostLocks = self.leased.withLock { $0.lockLosses } != losses
-      (request.ino, request.serial) = (directory.rawValue, serial)
+      request.ino = directory.rawValue
+      request.serial = serial
       request.block = hasLostLocks ? 0 : block
       if let caller = attempt.caller(caller) { request.caller = caller }
       let response = try await attempt.session.call(Methods.leaseDirectory, request)
@@ -36,7 +37,8 @@ extension RemoteFileSystem: DirectoryLeasing {
   {
     try await perform { attempt throws(CallError) in
       var request = Wormfs_Leases()
-      (request.serials, request.last) = (kept, last)
+      request.serials = kept
+      request.last = last
       return try await attempt.session.call(Methods.keepLeases, request).serials
     }
   }
@@ -51,12 +53,16 @@ extension RemoteFileSystem: DirectoryLeasing {
         throw .failed(OpenFiles.lostLock)
       }
       var request = Wormfs_CreateRequest()
-      (request.parent, request.name, request.openFlags) = (file.directory.rawValue, file.name, mode.flags)
-      (request.mode, request.maskedBits, request.request) = (
-        file.node.mode, file.node.maskedBits, attempt.request
-      )
-      (request.ino, request.crtime) = (file.inode.rawValue, Wormfs_Time(file.created))
-      (request.change, request.content) = (Wormfs_SetAttrRequest(file.change), content)
+      request.parent = file.directory.rawValue
+      request.name = file.name
+      request.openFlags = mode.flags
+      request.mode = file.node.mode
+      request.maskedBits = file.node.maskedBits
+      request.request = attempt.request
+      request.ino = file.inode.rawValue
+      request.crtime = Wormfs_Time(file.created)
+      request.change = Wormfs_SetAttrRequest(file.change)
+      request.content = content
       if let caller = attempt.caller(file.caller) { request.caller = caller }
       let response = try await attempt.session.call(Methods.create, request)
       self.unsynced.note([file.directory], changesContent: false, in: attempt.session)

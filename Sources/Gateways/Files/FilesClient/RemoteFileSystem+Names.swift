@@ -151,7 +151,8 @@ extension RemoteFileSystem {
         var request = Wormfs_MkdirRequest()
         request.parent = directory.rawValue
         request.name = name
-        (request.mode, request.maskedBits) = (node.mode, node.maskedBits)
+        request.mode = node.mode
+        request.maskedBits = node.maskedBits
         request.request = attempt.request
         request.set(caller, attempt)
         response = try await attempt.session.call(Methods.mkdir, request)
@@ -167,7 +168,8 @@ extension RemoteFileSystem {
         var request = Wormfs_MknodRequest()
         request.parent = directory.rawValue
         request.name = name
-        (request.mode, request.maskedBits) = (node.mode, node.maskedBits)
+        request.mode = node.mode
+        request.maskedBits = node.maskedBits
         request.kind = Wormfs_Attr.Kind(node.kind)
         request.rdev = node.device
         request.request = attempt.request

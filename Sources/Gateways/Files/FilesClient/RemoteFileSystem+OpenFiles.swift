@@ -40,7 +40,8 @@ extension RemoteFileSystem {
       var request = Wormfs_CreateRequest()
       request.parent = directory.rawValue
       request.name = name
-      (request.mode, request.maskedBits) = (node.mode, node.maskedBits)
+      request.mode = node.mode
+      request.maskedBits = node.maskedBits
       request.openFlags = mode.flags
       request.exclusive = mode.contains(.exclusive)
       request.request = attempt.request
@@ -131,7 +132,8 @@ extension RemoteFileSystem {
     if try await gather(bytes, to: file, at: offset) { return }
     // Writes through several handles would not be repeated in their order.
     for other in files.writers(of: file.inode) where other !== file { try await store(other) }
-    var (remaining, offset) = (bytes, offset)
+    var remaining = bytes
+    var offset = offset
     while !remaining.isEmpty {
       let part = remaining.split(min(remaining.count, Self.partBytes))
       try await limitKeptWrites(part.count)
@@ -149,7 +151,8 @@ extension RemoteFileSystem {
   {
     // If the response to an overwrite gets lost, the version tells the client's earlier writes from those of others.
     if offset < file.end && file.isVersionOutdated { files.noteVersion(try await attributes(of: file.inode)) }
-    let (end, version) = (file.end, file.version)
+    let end = file.end
+    let version = file.version
     // Writes that only continue the file can be repeated without their generation, which costs the node a query.
     let continues = offset == end && file.hasWrites
     // Kept before the node has it, so that it is not taken for the content of another client.
@@ -195,10 +198,12 @@ extension RemoteFileSystem {
       let earlier =
         attempt.doubtful.isEmpty ? nil : try await self.appended(bytes, to: file, after: end, attempt)
       // No file has the generation 0.
-      var (offset, generation) = (earlier ?? 0, UInt64(0))
+      var offset = earlier ?? 0
+      var generation = UInt64(0)
       if earlier == nil {
         let response = try await attempt.session.call(Methods.write, request)
-        (offset, generation) = (response.offset, response.attr.generation)
+        offset = response.offset
+        generation = response.attr.generation
         self.files.noteVersion(try attempt.session.received(response.attr))
       }
       let write = file.keep(bytes, at: offset, formerSize: offset, doneIn: generation)
@@ -264,14 +269,16 @@ extension RemoteFileSystem {
   public func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
     async throws(FileOperationError) -> Int
   {
-    let (original, file) = (try files.file(source), try files.file(handle))
+    let original = try files.file(source)
+    let file = try files.file(handle)
     for other in files.writers(of: file.inode) where other !== file { try await store(other) }
     let writes = file.doneWrites
     return try await perform { attempt throws(CallError) in
       var request = Wormfs_ShareRequest()
       request.source = try await self.files.handle(of: original, in: attempt.session)
       request.handle = try await self.files.handle(of: file, in: attempt.session)
-      (request.offset, request.size) = (offset, UInt64(count))
+      request.offset = offset
+      request.size = UInt64(count)
       try file.checkWritable()
       try self.unsynced.reportIncomplete(file.inode)
       // The call has no number, so the session would execute it again too.
@@ -305,7 +312,8 @@ extension RemoteFileSystem {
 
   /// Stores what was written, which then need not be kept.
   func store(_ file: RemoteFile, syncs: Bool = false) async throws(FileOperationError) {
-    let (writes, changes) = (file.doneWrites, unsynced.lastNumber)
+    let writes = file.doneWrites
+    let changes = unsynced.lastNumber
     // After an error they are kept, so that a later flush cannot succeed without them.
     try await perform { attempt throws(CallError) in
       var request = Wormfs_HandleRequest()

@@ -165,7 +165,8 @@ public final class RemoteFileSystem: FileOperations {
     defer { if changesContent { files.located.forget(nil) } }
     return try await perform { attempt throws(CallError) in
       if self.files.lockLosses != losses { throw .failed(OpenFiles.lostLock) }
-      var (attempt, found) = (attempt, Output?.none)
+      var attempt = attempt
+      var found = Output?.none
       for doubt in attempt.doubtful where found == nil {
         switch try await attempt.session.outcome(of: doubt) {
         case .executed(let inode): found = try await executed?(attempt, inode)
@@ -192,7 +193,8 @@ public final class RemoteFileSystem: FileOperations {
     on loop: EventLoop, _ body: @Sendable (Attempt) async throws(CallError) -> Output
   ) async throws(FileOperationError) -> Output {
     var deadline: MonotonicInstant?
-    var (last, doubtful) = (Attempt?.none, [Doubt]())
+    var last = Attempt?.none
+    var doubtful = [Doubt]()
     var backoff = Backoff(.milliseconds(5), upTo: .seconds(1))
     while true {
       let session = try await connector.session {
@@ -202,7 +204,8 @@ public final class RemoteFileSystem: FileOperations {
       }
       let request = last.flatMap { $0.session === session ? $0.request : nil } ?? session.nextRequest()
       let attempt = Attempt(session: session, request: request, doubts: doubtful)
-      let (began, lastSeenChange) = (loop.now, session.lastSeenChange)
+      let began = loop.now
+      let lastSeenChange = session.lastSeenChange
       do { return try await body(attempt) } catch {
         switch error {
         case .failed(FileOperationError.requestTooOld) where doubtful.last?.session !== session:
@@ -292,13 +295,15 @@ extension RemoteFileSystem {
       max(offset, file.end) > Self.directReadBytes.lowerBound
     else { return try await session.read(handle, at: offset, count: count) }
     let places = try await locate(handle, of: file.inode, at: offset, count: count, in: session)
-    var (parts, planned) = ([(holder: String, request: Wormfs_ContentRequest)](), 0)
+    var parts = [(holder: String, request: Wormfs_ContentRequest)]()
+    var planned = 0
     for extent in places.extents where planned < count && parts.count < Self.extentsPerReadMaximum {
       guard case let start = offset &+ UInt64(planned) &- extent.offset, start < extent.length else {
         continue
       }
       var request = Wormfs_ContentRequest()
-      (request.ticket, request.offset) = (extent.ticket, UInt32(start))
+      request.ticket = extent.ticket
+      request.offset = UInt32(start)
       request.length = min(extent.length - request.offset, UInt32(count - planned))
       parts.append((extent.node, request))
       planned += Int(request.length)
@@ -320,7 +325,9 @@ extension RemoteFileSystem {
   {
     func call(at offset: UInt64, count: Int) async throws(CallError) -> Wormfs_LocateResponse {
       var request = Wormfs_ReadRequest()
-      (request.handle, request.offset, request.length) = (handle, offset, UInt32(count))
+      request.handle = handle
+      request.offset = offset
+      request.length = UInt32(count)
       return try await session.call(Wormfs_WormFSService.Methods.locate, request)
     }
     let start = offset - offset % UInt64(LocatedSections.sectionBytes)
@@ -344,7 +351,10 @@ struct ContentVersion: Sendable {
   let generation: UInt64
   let modified: Timestamp
 
-  init(_ attributes: FileAttributes) { (generation, modified) = (attributes.generation, attributes.modified) }
+  init(_ attributes: FileAttributes) {
+    generation = attributes.generation
+    modified = attributes.modified
+  }
 
   /// True if nothing was committed since, or only what had been written before. That takes one generation, whereas a client
   /// that writes and then sets the former time again takes two.
@@ -467,7 +477,8 @@ final class WriteRun: Sendable {
   private let state: LockedValue<State>
 
   init(of file: RemoteFile, at offset: UInt64) {
-    (self.file, first) = (file, offset)
+    self.file = file
+    first = offset
     state = LockedValue(State(start: offset, end: offset))
   }
 
@@ -493,11 +504,13 @@ final class WriteRun: Sendable {
   /// Removes the writes of the next deposit.
   func take() -> [Repetition.Part] {
     state.withLock { state in
-      var (parts, missing) = ([Repetition.Part](), state.depositBytes)
+      var parts = [Repetition.Part]()
+      var missing = state.depositBytes
       for index in state.pieces.indices where missing > 0 {
         let count = min(missing, state.pieces[index].count)
         parts.append(Repetition.Part(offset: state.start, bytes: state.pieces[index].split(count)))
-        (state.start, missing) = (state.start + UInt64(count), missing - count)
+        state.start = state.start + UInt64(count)
+        missing = missing - count
       }
       state.pieces.removeAll(where: \.isEmpty)
       return parts
@@ -588,8 +601,10 @@ extension RemoteFileSystem {
     return try await perform { attempt throws(CallError) in
       var request = Wormfs_WriteRequest()
       request.handle = try await self.files.handle(of: file, in: attempt.session)
-      (request.deposit, request.offset) = (deposit, parts[0].offset)
-      (request.request, request.brief) = (attempt.request, true)
+      request.deposit = deposit
+      request.offset = parts[0].offset
+      request.request = attempt.request
+      request.brief = true
       try file.checkWritable()
       try self.unsynced.reportIncomplete(file.inode)
       // This throws if another client may have written here after an earlier try.

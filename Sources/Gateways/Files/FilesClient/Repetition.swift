@@ -100,16 +100,20 @@ extension RemoteFile.Write {
 extension [Range<UInt64>] {
   /// Adds a range to sorted and disjoint ones, and returns the parts of it that are new.
   fileprivate mutating func cover(_ range: Range<UInt64>) -> Self {
-    var (first, limit) = (0, count)
+    var first = 0
+    var limit = count
     while first < limit {
       let middle = (first + limit) / 2
       if self[middle].upperBound < range.lowerBound { first = middle + 1 } else { limit = middle }
     }
-    var (added, start, position) = (Self(), range.lowerBound, range.lowerBound)
+    var added = Self()
+    var start = range.lowerBound
+    var position = range.lowerBound
     let touched = self[first...].prefix { $0.lowerBound <= range.upperBound }
     for other in touched {
       if position < other.lowerBound { added.append(position..<other.lowerBound) }
-      (start, position) = (Swift.min(start, other.lowerBound), other.upperBound)
+      start = Swift.min(start, other.lowerBound)
+      position = other.upperBound
     }
     if position < range.upperBound { added.append(position..<range.upperBound) }
     replaceSubrange(touched.indices, with: [start..<Swift.max(position, range.upperBound)])

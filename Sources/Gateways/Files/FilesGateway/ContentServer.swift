@@ -23,7 +23,9 @@ public final class ContentServer: Sendable {
   public init(_ node: any ContentNode, principals: PrincipalTable, time: any TimeSource, logger: Logger)
     throws
   {
-    (self.node, self.principals, self.logger) = (node, principals, logger)
+    self.node = node
+    self.principals = principals
+    self.logger = logger
     tls = try principals.tls(offering: [ContentProtocol.name], time: time, logger: logger)
   }
 
@@ -114,8 +116,10 @@ extension FilesRPCService {
       response.size = size
       response.extents = extents.map { found in
         var extent = Wormfs_LocateResponse.Extent()
-        (extent.offset, extent.length) = (found.offset, UInt32(found.count))
-        (extent.node, extent.ticket) = (found.node, found.ticket)
+        extent.offset = found.offset
+        extent.length = UInt32(found.count)
+        extent.node = found.node
+        extent.ticket = found.ticket
         return extent
       }
       return response

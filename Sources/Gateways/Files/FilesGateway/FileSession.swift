@@ -95,7 +95,10 @@ final class FileSession: Sendable {
     await ending.lock()
     defer { ending.unlock() }
     let handles = state.withLock { state in
-      defer { (state.handles, state.counts) = ([:], [:]) }
+      defer {
+        state.handles = [:]
+        state.counts = [:]
+      }
       state.hasEnded = true
       return state.handles.values
     }

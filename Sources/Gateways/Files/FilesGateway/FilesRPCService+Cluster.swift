@@ -15,7 +15,8 @@ extension FilesRPCService {
       let path = try Self.scope(request.scopePath)
       var coding: ErasureCoding?
       if request.hasPolicy {
-        let (policy, valid) = (request.policy, ErasureCoding(clamping: request.policy))
+        let policy = request.policy
+        let valid = ErasureCoding(clamping: request.policy)
         do throws(InvalidValue) { try valid.check() } catch {
           throw FileOperationError(.invalid, "\(policy.dataShards)+\(policy.parityShards): \(error)")
         }
@@ -118,12 +119,14 @@ extension Wormfs_ClusterStatusResponse {
     redundancy = status.redundancy.bySpareDisks.sorted { $0.key < $1.key }.map { spareDisks, amount in
       var level = Redundancy()
       level.spareDisks = UInt32(spareDisks)
-      (level.stripes, level.bytes) = (UInt64(amount.stripes), UInt64(amount.bytes))
+      level.stripes = UInt64(amount.stripes)
+      level.bytes = UInt64(amount.bytes)
       return level
     }
     if let progress = status.progress {
       activity = progress.activity.rawValue
-      (examinedStripes, totalStripes) = (UInt64(progress.examinedStripes), UInt64(progress.totalStripes))
+      examinedStripes = UInt64(progress.examinedStripes)
+      totalStripes = UInt64(progress.totalStripes)
     }
     repairBacklog = status.repairBacklog
     nodes = status.nodes.map { known in
@@ -144,7 +147,8 @@ extension Wormfs_DiskStatus {
   fileprivate init(_ disk: ClusterDisk) {
     self.init()
     diskID = "\(disk.id)"
-    (name, path) = (disk.name, disk.path)
+    name = disk.name
+    path = disk.path
     totalBytes = UInt64(clamping: disk.totalBytes)
     freeBytes = UInt64(clamping: disk.freeBytes)
     state = "\(disk.state)"

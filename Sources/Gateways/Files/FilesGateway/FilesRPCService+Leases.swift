@@ -19,8 +19,10 @@ extension FilesRPCService {
         let lease = try await client.session.leasing?.lease(
           directory, serial: request.serial, block: request.block, as: caller)
       else { return response }
-      (response.attr, response.block) = (Wormfs_Attr(lease.directory), lease.block)
-      (response.names, response.complete) = (lease.names ?? [], lease.names != nil)
+      response.attr = Wormfs_Attr(lease.directory)
+      response.block = lease.block
+      response.names = lease.names ?? []
+      response.complete = lease.names != nil
       response.now = Wormfs_Time(lease.granted)
       if client.user.role != .admin { response.owner = Wormfs_Caller(caller) }
       return response

@@ -212,9 +212,8 @@ extension FilesRPCService {
     response.role = user.role.rawValue
     response.namespace = session.namespace.bytes
     response.bootID = configuration.bootID
-    (response.directReads, response.recordsRequests) = (
-      configuration.content != nil, configuration.isInCluster
-    )
+    response.directReads = configuration.content != nil
+    response.recordsRequests = configuration.isInCluster
     response.mark = administration.mark?.description ?? ""
     response.now = Wormfs_Time(time.wall)
     return response
@@ -244,7 +243,9 @@ extension FilesRPCService {
       let id = UUID(request: request.request, in: namespace)
       var response = Wormfs_CheckRequestResponse()
       switch try await administration.outcome(ofRequest: id, sentAfter: time) {
-      case .executed(let inode): (response.outcome, response.ino) = (.executed, inode.rawValue)
+      case .executed(let inode):
+        response.outcome = .executed
+        response.ino = inode.rawValue
       case .notExecuted: response.outcome = .notExecuted
       case .unknown: response.outcome = .unknown
       }

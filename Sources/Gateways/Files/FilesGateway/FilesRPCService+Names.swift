@@ -202,7 +202,8 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
   ) async throws(GRPCStatus) {
     let client = try client(of: call, .reading)
     try await takeNotices(of: call, client)
-    var (cookie, isDone) = (UInt64(0), false)
+    var cookie = UInt64(0)
+    var isDone = false
     let caller = try await attempt(call) { () throws(FileOperationError) in
       guard let start = DirectoryCursor.cookie(request.cursor) else {
         throw FileOperationError(.invalid, "invalid cursor")
@@ -326,7 +327,8 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     _ request: Wormfs_Empty, _ responses: GRPCResponseWriter<Wormfs_MetaEvent>, _ call: GRPCCall
   ) async throws(GRPCStatus) {
     let client = try client(of: call, .reading)
-    let (user, maximum) = (client.user.name, configuration.sessionsMaximum)
+    let user = client.user.name
+    let maximum = configuration.sessionsMaximum
     let count = watches.withLock {
       $0[user, default: 0] += 1
       return $0[user, default: 0]

@@ -170,7 +170,8 @@ extension FilesRPCService {
     guard first.deposit.isEmpty else {
       throw GRPCStatus(.invalidArgument, "a deposit needs a numbered write")
     }
-    var (data, written) = (first.data, UInt64(0))
+    var data = first.data
+    var written = UInt64(0)
     while true {
       if !data.isEmpty {
         let (offset, overflow) = first.offset.addingReportingOverflow(written)
@@ -217,7 +218,8 @@ extension FilesRPCService {
         defer { if open.isAppending { self.appending.unlock(open.inode) } }
         let count = try await self.write(request, to: open.handle, of: client)
         var response = Wormfs_WriteResponse()
-        (response.written, response.offset) = (UInt64(count), request.offset)
+        response.written = UInt64(count)
+        response.offset = request.offset
         if request.brief && !open.isAppending { return response }
         let attributes = try await client.files.attributes(of: open.inode)
         if open.isAppending { response.offset = attributes.size - min(attributes.size, response.written) }
@@ -255,7 +257,8 @@ extension FilesRPCService {
     -> Wormfs_ShareResponse
   {
     try await respond(to: call, .changing) { client throws(FileOperationError) in
-      let (open, source) = (try handle(request.handle, of: client), try handle(request.source, of: client))
+      let open = try handle(request.handle, of: client)
+      let source = try handle(request.source, of: client)
       var shared = Wormfs_ShareResponse()
       shared.size = UInt64(
         try await client.files.share(

@@ -72,10 +72,8 @@ public final class FilesServer: Service {
     let service = FilesRPCService(
       configuration.service, principals: principals, administration: administration, time: time,
       logger: logger, files: files)
-    let (http, router) = (
-      try configuration.http(name: name, principals: principals, time: time, logger: logger),
-      try router(service)
-    )
+    let http = try configuration.http(name: name, principals: principals, time: time, logger: logger)
+    let router = try router(service)
     let server = try await configuration.openPort { predecessor in
       var http = http
       http.predecessor = predecessor

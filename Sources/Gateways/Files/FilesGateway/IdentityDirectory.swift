@@ -95,7 +95,10 @@ public final class IdentityDirectory: Sendable {
       user = try parse(name, content, file, previous: user)
     } catch {
       logger.error("reading identity failed", ["path": .describing(file), "cause": .error(error)])
-      if error.isNotFound { (user, known) = (nil, nil) }
+      if error.isNotFound {
+        user = nil
+        known = nil
+      }
     }
   }
 

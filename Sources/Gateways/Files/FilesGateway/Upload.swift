@@ -33,7 +33,9 @@ public struct Upload: Sendable {
   )
     throws(FileOperationError)
   {
-    (self.request, self.files, self.caller) = (request, files, caller)
+    self.request = request
+    self.files = files
+    self.caller = caller
     paths = PathResolver(files: files, caller: caller, followsLinks: followsLinks)
     fileID = request.fileID.isEmpty ? UUID.random() : try FilesRPCService.fileID(request.fileID)
     modified = request.hasMtime ? Timestamp(request.mtime) : nil
@@ -45,7 +47,9 @@ public struct Upload: Sendable {
     _ administration: any FileAdministration, on loop: EventLoop, logger: Logger,
     next: () async throws -> ByteBuffer?
   ) async throws -> Wormfs_StoreFileResponse {
-    var (part, checksum, size) = (Optional(request.data), CRC32(), UInt64(0))
+    var part = Optional(request.data)
+    var checksum = CRC32()
+    var size = UInt64(0)
     do {
       let handle = try await begin()
       if request.hasSize { try await files.checkSpace(forUploadOf: request.size, to: handle) }
@@ -65,14 +69,17 @@ public struct Upload: Sendable {
       throw error
     }
     var response = Wormfs_StoreFileResponse()
-    (response.fileID, response.size, response.crc32) = (fileID.bytes, size, checksum.value)
+    response.fileID = fileID.bytes
+    response.size = size
+    response.crc32 = checksum.value
     return response
   }
 
   /// Creates the file and missing directories.
   private mutating func begin() async throws(FileOperationError) -> FileHandle {
     let file = try await create()
-    (inode, handle) = (file.attributes.inode, file.handle)
+    inode = file.attributes.inode
+    handle = file.handle
     guard request.hasPolicy else { return file.handle }
     // The creator needs no permission of the file's mode.
     var owner = caller
@@ -98,9 +105,11 @@ public struct Upload: Sendable {
         var node = mode == 0 ? NewNode.standard(.file) : NewNode(.file, mode: mode)
         if mode == 0 && request.hasSourceMode {
           // A default ACL may let those write who could read the original.
-          (node.mode, node.maskedBits) = (request.sourceMode & 0o755, (request.sourceMode & 0o044) >> 1)
+          node.mode = request.sourceMode & 0o755
+          node.maskedBits = (request.sourceMode & 0o044) >> 1
         }
-        (node.fileID, node.path) = (fileID, request.path)
+        node.fileID = fileID
+        node.path = request.path
         return try await files.createAndOpen(
           node, as: FileName.upload(of: fileID), in: entry.directory, [.write, .exclusive], as: caller)
       } catch {

@@ -44,14 +44,19 @@ public struct ClusterFilesHandler: HTTPHandler, FilesResponder {
     deposits: DepositTable, time: any TimeSource, users: @escaping @Sendable (String) -> FileUser?,
     leading: @escaping @Sendable () -> FilesHTTPHandler?, files: @escaping Files, forward: @escaping Forward
   ) {
-    (self.time, self.users, self.leading, self.files, self.forward) = (time, users, leading, files, forward)
+    self.time = time
+    self.users = users
+    self.leading = leading
+    self.files = files
+    self.forward = forward
     self.deposits = deposits
   }
 
   public func respond(to exchange: inout Exchange) async throws(HTTPError) {
     if let handler = leading() { return try await handler.respond(to: &exchange) }
     guard let request = try await ownRequest(exchange.request) else {
-      let (head, length) = (exchange.request, exchange.bodyLength)
+      let head = exchange.request
+      let length = exchange.bodyLength
       let upload = (try? authenticate(head)).flatMap { DepositedUpload(head, length, of: $0, in: deposits) }
       return try await forward(&exchange, upload?.body)
     }

@@ -33,7 +33,9 @@ extension ReadingRequest {
   }
 
   private func send(_ file: OpenedFile, _ exchange: inout Exchange) async throws {
-    let (now, size, type) = (server.time.wall, Int64(file.attributes.size), Self.contentType(of: path))
+    let now = server.time.wall
+    let size = Int64(file.attributes.size)
+    let type = Self.contentType(of: path)
     let validators = file.attributes.validators(at: now)
     var fields: HTTPFields = ["Accept-Ranges": "bytes"]
     if let tag = validators.entityTag { fields.append("ETag", tag.description) }
@@ -43,9 +45,13 @@ extension ReadingRequest {
     }
     let usesRange = head.method == .get && HTTPConditions.honorsRange(head, validators, now: now.seconds)
     let ranges = usesRange ? head.fields.values(of: "range") : []
-    var (status, parts, framing): (HTTPStatus, [Range<Int64>], MultipartByteRanges?) = (206, [], nil)
+    var status: HTTPStatus = 206
+    var parts: [Range<Int64>] = []
+    var framing: MultipartByteRanges? = nil
     switch ByteRangeSelection(ranges.count == 1 ? ranges[0] : nil, length: size) {
-    case .whole: (status, parts) = (200, [0..<size])
+    case .whole:
+      status = 200
+      parts = [0..<size]
     case .part(let part):
       parts = [part]
       fields.append("Content-Range", ContentRange.part(part, of: size))

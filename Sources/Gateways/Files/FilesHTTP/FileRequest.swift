@@ -70,7 +70,8 @@ extension ReadingRequest {
   }
 
   private func evaluate(_ list: IfHeader.List, _ resource: FileAttributes?) async throws -> Bool {
-    var (subject, tag): (ResourcePath?, EntityTag?) = (path, resource?.entityTag)
+    var subject: ResourcePath? = path
+    var tag: EntityTag? = resource?.entityTag
     if let reference = list.resource {
       subject = try ResourcePath(reference: reference, authority: head.authority)
       // A resource that the user cannot reach has no state (RFC 4918 section 10.4.4).
@@ -108,7 +109,10 @@ struct FileRequest: ReadingRequest {
   init(_ head: HTTPRequestHead, path: ResourcePath, user: FileUser, server: FilesHTTPHandler)
     throws(HTTPError)
   {
-    (self.head, self.path, self.user, self.server) = (head, path, user, server)
+    self.head = head
+    self.path = path
+    self.user = user
+    self.server = server
     let values = head.fields.values(of: "if")
     ifHeader = try IfHeader(parsing: values.isEmpty ? nil : values.joined(separator: " "))
   }

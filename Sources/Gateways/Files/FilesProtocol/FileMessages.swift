@@ -109,7 +109,8 @@ public struct AttributeMask: OptionSet, Sendable {
 extension Wormfs_SetAttrRequest {
   public init(_ change: AttributeChange) {
     self.init()
-    var (mask, attributes) = (AttributeMask(), Wormfs_Attr())
+    var mask = AttributeMask()
+    var attributes = Wormfs_Attr()
     if let mode = change.mode {
       mask.insert(.mode)
       attributes.mode = mode

@@ -67,14 +67,21 @@ public struct FileUser: Equatable, Sendable {
     guard let files = principal.files, let key = files.key,
       let role = Role(files.permission)
     else { return nil }
-    (name, self.key, self.role) = (principal.name, key, role)
-    (user, group, groups) = (files.user, files.group, files.groups)
+    name = principal.name
+    self.key = key
+    self.role = role
+    user = files.user
+    group = files.group
+    groups = files.groups
   }
 
   /// A user within the node, whose key nobody knows.
   public init(name: String, actingAs caller: Caller) {
-    (self.name, key) = (name, SecretBytes(randomCount: Limit.keyBytes.lowerBound))
-    (user, group, groups) = (caller.user, caller.group, caller.groups)
+    self.name = name
+    key = SecretBytes(randomCount: Limit.keyBytes.lowerBound)
+    user = caller.user
+    group = caller.group
+    groups = caller.groups
   }
 
   /// Parses the content of a file. Without `uid`, an admin is root and others are nobody (65534); without `gid`, the group

@@ -92,7 +92,8 @@ struct HeldFiles {
   /// Requests take turns. A recall that has overtaken the response has ended the lease already.
   mutating func didGrant(_ lease: DirectoryLease, sent: Timestamp, received: Timestamp) {
     if lease.block != block {
-      (block, numbers) = (lease.block, lease.block..<lease.block + DirectoryLease.numbersPerBlock)
+      block = lease.block
+      numbers = lease.block..<lease.block + DirectoryLease.numbersPerBlock
     }
     let directory = lease.directory.inode
     leases[directory]?.granted = lease
@@ -165,7 +166,10 @@ struct HeldFiles {
   mutating func merge(_ found: FileAttributes, after call: UInt64? = nil) -> FileAttributes {
     guard let own = leases[found.inode]?.granted?.directory else { return found }
     var merged = found
-    if found.changed < own.changed { (merged.modified, merged.changed) = (own.modified, own.changed) }
+    if found.changed < own.changed {
+      merged.modified = own.modified
+      merged.changed = own.changed
+    }
     if call != nil, leases[found.inode]?.outdatedBy == call {
       leases[found.inode]?.granted?.directory = merged
       leases[found.inode]?.outdatedBy = nil
@@ -197,7 +201,8 @@ struct HeldFiles {
     files[new.inode] = File(
       new: new, attributes: attributes, mode: mode, mayChangeOwner: granted.owner?.user ?? 0 == 0,
       clockOffset: offset)
-    (granted.directory.modified, granted.directory.changed) = (time, time)
+    granted.directory.modified = time
+    granted.directory.changed = time
     leases[directory]?.granted = granted
     leases[directory]?.taken.insert(name)
     return attributes
@@ -232,7 +237,8 @@ struct HeldFiles {
     var change = change
     if change.accessed != nil { change.accessed = .at(new.accessed) }
     if change.modified != nil { change.modified = .at(new.modified) }
-    (file.attributes, file.new.change) = (new, file.new.change.followed(by: change))
+    file.attributes = new
+    file.new.change = file.new.change.followed(by: change)
     files[inode] = file
     return new
   }

@@ -65,7 +65,8 @@ final class KernelCache: Sendable {
   init(_ options: MountOptions) {
     func seconds(_ duration: Duration) -> Double { Double(duration.wholeNanoseconds) / 1e9 }
     guard options.usesCache else {
-      (unwatched, watched) = (Timeouts(), Timeouts())
+      unwatched = Timeouts()
+      watched = Timeouts()
       return
     }
     unwatched = Timeouts(attributes: seconds(options.attributeTimeout), entry: seconds(options.entryTimeout))

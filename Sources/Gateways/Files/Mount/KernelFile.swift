@@ -33,7 +33,8 @@ final class KernelFile: Sendable {
   init(_ opened: OpenedFile, _ mode: OpenMode, by opener: Caller) {
     handle = opened.handle
     inode = opened.attributes.inode
-    (self.mode, size) = (mode, opened.attributes.size)
+    self.mode = mode
+    size = opened.attributes.size
     self.opener = opener
   }
 
@@ -149,7 +150,8 @@ final class KernelFileTable: Sendable {
   {
     let file = KernelFile(opened, mode, by: caller)
     information.fh = UInt64(UInt(bitPattern: Unmanaged.passUnretained(file).toOpaque()))
-    let (address, generation) = (information.fh, (opened.attributes.generation, opened.attributes.modified))
+    let address = information.fh
+    let generation = (opened.attributes.generation, opened.attributes.modified)
     let isUnchanged = state.withLock { state in
       state.files[address] = file
       if state.generations.count >= Self.generationsMaximum {

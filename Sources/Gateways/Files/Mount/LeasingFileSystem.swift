@@ -29,7 +29,10 @@ final class LeasingFileSystem: FileOperations {
   private let loop: EventLoop
 
   init(_ node: any DirectoryLeasing, cache: KernelCache, on loop: EventLoop, logger: Logger) {
-    (self.node, self.cache, self.loop, self.logger) = (node, cache, loop, logger)
+    self.node = node
+    self.cache = cache
+    self.loop = loop
+    self.logger = logger
   }
 
   // MARK: Leases

@@ -117,7 +117,8 @@ extension Mount {
     callbacks.rename = { request, directory, name, newDirectory, newName, flags in
       // The kernel's RENAME_NOREPLACE and RENAME_EXCHANGE are the raw values.
       guard let mode = RenameMode(rawValue: Int(flags)) else { return MountRequest(request).fail(.invalid) }
-      let (name, newName) = (ByteBuffer(name), ByteBuffer(newName))
+      let name = ByteBuffer(name)
+      let newName = ByteBuffer(newName)
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         try await mount.operations.rename(
           name, in: InodeNumber(directory), to: newName, in: InodeNumber(newDirectory), mode,

@@ -55,7 +55,8 @@ struct MountPoint: Sendable {
 
   /// The numbers of the file system that is mounted now, as `major:minor`.
   var device: String? {
-    var (major, minor): (UInt32, UInt32) = (0, 0)
+    var major: UInt32 = 0
+    var minor: UInt32 = 0
     return cfuse_device_number(directory, &major, &minor) == 0 ? "\(major):\(minor)" : nil
   }
 

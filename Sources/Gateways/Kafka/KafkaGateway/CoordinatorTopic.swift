@@ -8,7 +8,10 @@ final class CoordinatorTopic: Sendable {
   private let log: EventLog
   private let opened = LockedValue<Topic?>(nil)
 
-  init(_ name: String, in log: EventLog) { (self.name, self.log) = (name, log) }
+  init(_ name: String, in log: EventLog) {
+    self.name = name
+    self.log = log
+  }
 
   /// Creates the topic if it is missing.
   func open() async throws(LogError) {

@@ -78,7 +78,8 @@ package final class KafkaPeers: Sendable {
       }
     }
     scope.every(Self.exchangeInterval, "kafka-addresses", after: .zero) {
-      let (status, now) = (replicator.status, self.time.monotonic)
+      let status = replicator.status
+      let now = self.time.monotonic
       self.state.withLock { state in
         for node in status.connected { state.lastConnected[node] = now }
         // The successor of a removed node may have its address.
@@ -155,7 +156,8 @@ package final class KafkaPeers: Sendable {
     }
 
     var brokers: BrokerList {
-      let (status, now) = (replicator.status, peers.time.monotonic)
+      let status = replicator.status
+      let now = peers.time.monotonic
       let (addresses, lastConnected) = peers.state.withLock { ($0.addresses, $0.lastConnected) }
       let leadership = status.leadership
       let all = leadership.roster.dataNodes.map { node in

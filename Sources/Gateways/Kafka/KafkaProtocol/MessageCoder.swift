@@ -112,7 +112,8 @@ public struct MessageCoder: ~Copyable {
   }
 
   public mutating func uuid(_ value: inout UUID) throws(MessageCodingError) {
-    var (high, low) = (value.high, value.low)
+    var high = value.high
+    var low = value.low
     try integer(&high)
     try integer(&low)
     value = UUID(high: high, low: low)
@@ -376,7 +377,8 @@ public struct MessageCoder: ~Copyable {
     guard Int(count) <= elementsLeft else { throw .tooManyElements(maximum: Self.elementsMaximum) }
     elementsLeft -= Int(count)
     for _ in 0..<count {
-      var (tag, size): (UInt32, UInt32) = (0, 0)
+      var tag: UInt32 = 0
+      var size: UInt32 = 0
       try varint(&tag)
       try varint(&size)
       guard Int(size) <= input.count - position else { throw .truncated }

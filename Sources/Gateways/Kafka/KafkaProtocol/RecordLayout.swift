@@ -21,7 +21,8 @@ public protocol RecordStructure: MessageStructure {
 extension RecordStructure {
   public func encoded(version: Int16) -> ByteBuffer {
     var coder = MessageCoder(writingVersion: version, isFlexible: Self.layout.isFlexible(version))
-    var (version, copy) = (version, self)
+    var version = version
+    var copy = self
     // Writing to memory does not fail.
     do {
       try coder.int16(&version)

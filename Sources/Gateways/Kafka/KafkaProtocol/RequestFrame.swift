@@ -40,7 +40,9 @@ public struct RequestFrame: Sendable {
 
   public init(parsing bytes: ByteBuffer) throws(MessageCodingError) {
     var coder = MessageCoder(reading: bytes, version: 0, isFlexible: false)
-    var (key, version, correlationID): (Int16, Int16, Int32) = (0, 0, 0)
+    var key: Int16 = 0
+    var version: Int16 = 0
+    var correlationID: Int32 = 0
     var clientID: String?
     try coder.int16(&key)
     try coder.int16(&version)

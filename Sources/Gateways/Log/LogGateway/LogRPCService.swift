@@ -510,7 +510,9 @@ extension LogRPCService {
   }
 
   /// Refuses an offset that follows records which the log has lost.
-  private func requireRecords(before offset: LogOffset, of timeline: UInt32, in id: PartitionID, _ log: EventLog)
+  private func requireRecords(
+    before offset: LogOffset, of timeline: UInt32, in id: PartitionID, _ log: EventLog
+  )
     async throws(GRPCStatus)
   {
     guard let origin = TopicTimeline.ID(value: timeline) else { return }
@@ -521,10 +523,11 @@ extension LogRPCService {
     let first = try await mapError { () throws(LogError) in try log.partition(id).extent().first }
     let end = max(first, shared)
     var refusal = Varve_Log_V1_LogRefusal()
-    (refusal.reason, refusal.topic, refusal.partition) = (.offsetOutOfRange, id.topic.text, UInt32(id.index))
-    (refusal.offset, refusal.extent) = (
-      offset.value, Varve_Log_V1_Extent(OffsetRange(first: first, end: end))
-    )
+    refusal.reason = .offsetOutOfRange
+    refusal.topic = id.topic.text
+    refusal.partition = UInt32(id.index)
+    refusal.offset = offset.value
+    refusal.extent = Varve_Log_V1_Extent(OffsetRange(first: first, end: end))
     throw GRPCStatus(
       .outOfRange, "offset \(offset) of \(id) belongs to another timeline: read again from offset \(end)",
       details: [refusal])
@@ -663,7 +666,8 @@ extension LogRPCService {
     }
 
     private mutating func nextRecords(_ size: Int) async throws(LogError) -> Varve_Log_V1_ReadResponse? {
-      var (records, bytes) = ([Varve_Log_V1_Record](), 0)
+      var records = [Varve_Log_V1_Record]()
+      var bytes = 0
       while !isDone && bytes < size {
         let stored: StoredRecord?
         do { stored = try pending?.next() } catch {

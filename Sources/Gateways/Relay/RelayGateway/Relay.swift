@@ -45,7 +45,9 @@ package final class Relay: Sendable {
   private let failures: Counter
 
   package init(over network: PeerNetwork, _ scope: FeatureScope) {
-    (self.network, loops, logger) = (network, scope.loops, scope.logger)
+    self.network = network
+    loops = scope.loops
+    logger = scope.logger
     relayed = scope.metrics.gauge(
       "varve_relay_connections", help: "Connections that the node relays to the leader.")
     failures = scope.metrics.counter(
@@ -125,7 +127,9 @@ package final class Relay: Sendable {
       return logger.debug("connection not relayed", ["port": .string(name), "cause": .error(error)])
     }
     if let local { return await local(client) }
-    let ((near, far), loop, peer) = (RelayPipe.pair(), client.loop, client.peerAddress)
+    let (near, far) = RelayPipe.pair()
+    let loop = client.loop
+    let peer = client.peerAddress
     async let _: Void = forward(far, of: peer, to: name, on: loop)
     await near.run(client, isClient: true)
   }
@@ -133,7 +137,9 @@ package final class Relay: Sendable {
   /// Has the leader answer one request that a server of this node has received. Both bodies are streamed.
   package func forward(_ exchange: inout Exchange, of port: String, body: Body? = nil) async throws(HTTPError)
   {
-    let ((near, far), loop, peer) = (RelayPipe.pair(), exchange.loop, exchange.peer)
+    let (near, far) = RelayPipe.pair()
+    let loop = exchange.loop
+    let peer = exchange.peer
     async let _: Void = forward(far, of: peer, to: port + Self.requestsSuffix, on: loop)
     defer { near.abort() }
     var request = RelayedRequest(near, method: exchange.request.method, body: body)
@@ -146,7 +152,8 @@ package final class Relay: Sendable {
     relayed.increment()
     defer { relayed.decrement() }
     var request = Varve_Replication_V1_Relay()
-    (request.server, request.client) = (name, client.flatMap { $0.ip == nil ? nil : "\($0)" } ?? "")
+    request.server = name
+    request.client = client.flatMap { $0.ip == nil ? nil : "\($0)" } ?? ""
     var deadline = loop.deadline(in: Failover.waitMaximum)
     let latest = loop.deadline(in: Self.handoverMaximum)
     // Until a leader has taken the connection, none of its bytes are sent, so another may get it instead.
@@ -192,7 +199,9 @@ package final class Relay: Sendable {
     of port: HTTPServer.Configuration, with handler: some HTTPHandler, _ scope: FeatureScope
   ) throws {
     var inner = port
-    (inner.addresses, inner.tls, inner.pageGuard) = ([], nil, nil)
+    inner.addresses = []
+    inner.tls = nil
+    inner.pageGuard = nil
     // The forwarding node times the client. A `Body` may be far slower than the content for which it stands.
     inner.timeouts.body = .seconds(365 * 86_400)
     let server = try HTTPServer(
@@ -225,9 +234,8 @@ package final class Relay: Sendable {
     _ pipe: RelayPipe, to server: HTTPServer, for request: Varve_Replication_V1_Relay,
     onTaken: @escaping @Sendable () async -> Void
   ) async throws {
-    let (client, loop) = (
-      try SocketAddress(request.client.isEmpty ? "unix:relay" : request.client), loops.next()
-    )
+    let client = try SocketAddress(request.client.isEmpty ? "unix:relay" : request.client)
+    let loop = loops.next()
     try await loop.run {
       let socket = try await server.connect(for: client, on: loop)
       await onTaken()

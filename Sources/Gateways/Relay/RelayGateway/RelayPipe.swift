@@ -14,9 +14,9 @@ struct RelayPipe: Sendable {
   private let isAborted: LockedValue<Bool>
 
   static func pair() -> (RelayPipe, RelayPipe) {
-    let (there, back, isAborted) = (
-      AsyncChannel<ByteBuffer>(), AsyncChannel<ByteBuffer>(), LockedValue(false)
-    )
+    let there = AsyncChannel<ByteBuffer>()
+    let back = AsyncChannel<ByteBuffer>()
+    let isAborted = LockedValue(false)
     return (
       RelayPipe(incoming: back, outgoing: there, isAborted: isAborted),
       RelayPipe(incoming: there, outgoing: back, isAborted: isAborted)
@@ -44,7 +44,8 @@ struct RelayPipe: Sendable {
   ///
   /// - Parameter isClient: true ends the connection when the server has, whether or not the client closes it.
   func run(_ socket: consuming Connection, isClient: Bool) async {
-    let (readingEnded, hasEnded) = (AsyncCondition(socket.loop), LockedValue(false))
+    let readingEnded = AsyncCondition(socket.loop)
+    let hasEnded = LockedValue(false)
     _ = await socket.split { reader in
       var reader = reader
       await withTaskCancellationHandler {

@@ -18,12 +18,15 @@ struct RelayedRequest: Sendable {
   private var input = ByteBuffer()
 
   init(_ pipe: RelayPipe, method: HTTPMethod, body: Relay.Body?) {
-    (self.pipe, self.method, self.body) = (pipe, method, body)
+    self.pipe = pipe
+    self.method = method
+    self.body = body
     limits.bodyBytesMaximum = 1 << 60
   }
 
   mutating func run(_ exchange: inout Exchange) async throws {
-    var (head, output) = (exchange.request, ByteBuffer())
+    var head = exchange.request
+    var output = ByteBuffer()
     for name in Self.ownFields { head.fields.remove(name) }
     // The leader can refuse an upload before the client sends it.
     head.fields.append(["Connection": "close", "Expect": "100-continue", "X-Request-Id": "\(exchange.id)"])
@@ -77,7 +80,8 @@ struct RelayedRequest: Sendable {
   }
 
   private mutating func pass(_ response: HTTP1ResponseMessage, to exchange: inout Exchange) async throws {
-    let (status, length) = (response.head.status, response.head.fields["content-length"].flatMap { Int($0) })
+    let status = response.head.status
+    let length = response.head.fields["content-length"].flatMap { Int($0) }
     var fields = response.head.fields
     for name in Self.ownFields { fields.remove(name) }
     exchange.fields.append(fields)

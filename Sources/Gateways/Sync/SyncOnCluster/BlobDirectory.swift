@@ -17,7 +17,10 @@ package struct BlobDirectory {
   package struct Name: Codable, Sendable {
     private let space, file: UUID
 
-    init(_ blob: BlobName) { (space, file) = (blob.space, blob.file) }
+    init(_ blob: BlobName) {
+      space = blob.space
+      file = blob.file
+    }
 
     var blob: BlobName { BlobName(space: space, file: file) }
   }
@@ -148,7 +151,8 @@ package struct BlobDirectory {
 
   private func ids(in path: [String], before moment: Timestamp) async throws -> [UUID] {
     guard let directory = try await find(path)?.inode else { return [] }
-    var (ids, cookie) = ([UUID](), UInt64(0))
+    var ids = [UUID]()
+    var cookie = UInt64(0)
     while true {
       let page = try await files.entries(
         of: directory, after: cookie, maximum: 1000, keepsAccessTime: true, as: caller)

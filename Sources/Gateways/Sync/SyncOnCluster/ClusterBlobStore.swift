@@ -28,7 +28,10 @@ package struct ClusterBlobStore: BlobStore {
     _ requests: Requests, former: DiskBlobStore?, files: FeatureReference<LocalFileOperations>,
     reads: ClusterReads, ownID: String, _ scope: FeatureScope
   ) async throws {
-    (self.requests, self.former, self.reads, self.ownID) = (requests, former, reads, ownID)
+    self.requests = requests
+    self.former = former
+    self.reads = reads
+    self.ownID = ownID
     let recording = AsyncMutex()
     try await requests.start(scope) { [unmoved] request, _ in
       try await FileOutcome(in: files) { client in
@@ -96,7 +99,8 @@ package struct ClusterBlobStore: BlobStore {
   package func list(storedBefore moment: Timestamp, from next: String?) async throws(BlobError) -> BlobPage {
     let response = try await send(.list(before: moment.nanoseconds, cookie: next.flatMap { UInt64($0) } ?? 0))
     var page = BlobPage()
-    (page.blobs, page.next) = (response.names.map(\.blob), response.cookie.map { "\($0)" })
+    page.blobs = response.names.map(\.blob)
+    page.next = response.cookie.map { "\($0)" }
     return page
   }
 
@@ -106,7 +110,8 @@ package struct ClusterBlobStore: BlobStore {
   /// Moves the blobs of the former single node into the cluster, and returns their number.
   package func moveFormerBlobs(pool: BlockingPool) async throws -> Int {
     guard let former else { return 0 }
-    var (next, moved) = (String?.none, 0)
+    var next = String?.none
+    var moved = 0
     repeat {
       let page = try await former.list(storedBefore: Timestamp(nanoseconds: .max), from: next)
       if moved == 0 && !page.blobs.isEmpty { try await send(.setUnmoved(node: ownID, true)) }

@@ -34,7 +34,8 @@ package final class PresenceExchange: Sendable {
 
   /// Call it in the `init` of a feature, before the relay starts.
   package init(_ context: NodeContext) {
-    (logger, time) = (context.logger("sync"), context.time)
+    logger = context.logger("sync")
+    time = context.time
     context.provide(PeerProtocol(name: Self.protocolName) { [weak self] in try await self?.receive($0) })
   }
 

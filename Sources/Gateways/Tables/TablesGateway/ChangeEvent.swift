@@ -13,12 +13,16 @@ public struct ChangeID: Hashable, Sendable, CustomStringConvertible {
   /// The timeline of the topic, which differs after a loss of records, and if the topic was deleted and created again.
   let timeline: String
 
-  init(next: Int64, in topic: Topic) { (self.next, timeline) = (next, topic.timeline.id.description) }
+  init(next: Int64, in topic: Topic) {
+    self.next = next
+    timeline = topic.timeline.id.description
+  }
 
   public init?(_ text: String) {
     let parts = text.split(separator: "-", omittingEmptySubsequences: false)
     guard parts.count == 2, let next = Int64(parts[0]) else { return nil }
-    (self.next, timeline) = (next, String(parts[1]))
+    self.next = next
+    timeline = String(parts[1])
   }
 
   public var description: String { "\(next)-\(timeline)" }
@@ -42,11 +46,13 @@ struct ChangeFilter: Hashable, Sendable {
     writer.value(sql: value, as: column.type)
     let json = writer.finish()
     // A stream keeps this for long, and the writer's buffer is much larger.
-    (self.column, self.value) = (column.name, ByteBuffer(copying: json.readable))
+    self.column = column.name
+    self.value = ByteBuffer(copying: json.readable)
   }
 
   fileprivate init(_ member: JSONObject.Member) {
-    (column, value) = (member.key, ByteBuffer(member.value.text()))
+    column = member.key
+    value = ByteBuffer(member.value.text())
   }
 }
 
@@ -123,7 +129,8 @@ struct FollowedTable: Sendable {
   func changes(in range: Range<Int64>) async throws -> (
     changes: [(offset: Int64, change: PublishedChange)], next: Int64
   ) {
-    var (changes, bytes): ([(offset: Int64, change: PublishedChange)], Int) = ([], 0)
+    var changes: [(offset: Int64, change: PublishedChange)] = []
+    var bytes: Int = 0
     var subscription = try await partition.subscribe(
       from: .offset(max(LogOffset(range.lowerBound), partition.extent().first)))
     while subscription.nextOffset.value < range.upperBound {

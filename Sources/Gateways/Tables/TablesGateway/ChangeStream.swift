@@ -57,7 +57,8 @@ final class ChangeStream: ClientStream, @unchecked Sendable {
         hint: "add `-- @changes \(relation.name)` to its declaration or, for a built-in projection, "
           + "add \(projection.name).\(relation.name) to projections.changes")
     }
-    var (start, filters) = ("start", [ChangeFilter]())
+    var start = "start"
+    var filters = [ChangeFilter]()
     for (name, value) in parameters {
       if name == "_from" {
         start = value
@@ -95,7 +96,8 @@ final class ChangeStream: ClientStream, @unchecked Sendable {
     } else if let resumed, resumed.timeline == sent.timeline,
       resumed.next <= table.partition.extent().end.value
     {
-      (sent, phase) = (resumed, .starting(resumes: true))
+      sent = resumed
+      phase = .starting(resumes: true)
     }
   }
 
@@ -154,7 +156,8 @@ final class ChangeStream: ClientStream, @unchecked Sendable {
       if response.isDraining { throw CancellationError() }
       try await response.write(block)
     }
-    (sent.next, isInCommit) = (snapshot.next, false)
+    sent.next = snapshot.next
+    isInCommit = false
     phase = .approaching(next: snapshot.next, positions: snapshot.positions)
   }
 

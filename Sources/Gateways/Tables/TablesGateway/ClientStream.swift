@@ -28,7 +28,9 @@ final class StreamSource: Sendable {
     _ log: EventLog, _ service: QueryService, metrics: MetricRegistry,
     confirm: @escaping @Sendable () async throws -> Void
   ) {
-    (self.log, self.service, self.confirm) = (log, service, confirm)
+    self.log = log
+    self.service = service
+    self.confirm = confirm
     places = MemoryBudget(bytesMaximum: service.limits.streamsMaximum, uncountedBytes: 0)
     liveTurns = QueryTurns(
       connections: service.limits.connections / 2 + 1, waitMaximum: service.limits.queryTimeout)
@@ -82,7 +84,9 @@ final class StreamSession {
   fileprivate var condition = TablesCondition.running
 
   init(_ client: TablesClient, _ source: StreamSource, on loop: EventLoop) throws(TablesError) {
-    (self.client, self.loop, wakeup) = (client, loop, AsyncCondition(loop))
+    self.client = client
+    self.loop = loop
+    wakeup = AsyncCondition(loop)
     place = MemoryBudget.Reservation(source.places, user: client.account)
     guard place.tryResize(to: 1) else { throw .busy("too many streams are open") }
   }

@@ -55,7 +55,8 @@ extension PublishedSchema {
 
   /// The values of a topic's events, one for each type.
   private func values(of input: EventInput) -> [OpenAPISchema] {
-    var (types, others): ([String: [ValuePart]], [OpenAPISchema]) = ([:], [])
+    var types: [String: [ValuePart]] = [:]
+    var others: [OpenAPISchema] = []
     for selector in selectors where selector.topic ?? input.topic == input.topic {
       let parts = selector.signature.fields.compactMap {
         ValuePart(
@@ -85,7 +86,9 @@ private struct ValuePart {
 
   init?(_ path: EventPath, _ type: OpenAPISchema, isRequired: Bool) {
     guard let steps = path.stepsInValue else { return nil }
-    (self.steps, self.type, self.isRequired) = (steps[...], type, isRequired)
+    self.steps = steps[...]
+    self.type = type
+    self.isRequired = isRequired
   }
 
   static func schema(of parts: [ValuePart]) -> OpenAPISchema {

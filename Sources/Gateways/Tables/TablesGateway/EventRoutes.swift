@@ -77,9 +77,8 @@ struct EventRoutes: Sendable {
     if let option = query.parameters.first(where: { !options.contains($0.name) }) {
       throw TablesError.unknown("option", option.name, among: options, status: 400)
     }
-    let (tables, request) = (
-      try service.projection(name, for: client), try RowsRequest(.table(key), query.parameters)
-    )
+    let tables = try service.projection(name, for: client)
+    let request = try RowsRequest(.table(key), query.parameters)
     guard let start = Int64(request.cursor ?? "0") else {
       throw TablesError(400, "invalid_cursor", "the cursor of a history is a version")
     }
@@ -116,7 +115,9 @@ struct EventRoutes: Sendable {
     }
     try client.requireEvents(of: [found.input.topic])
     let partition = try log.partition(PartitionID(found.input.topic, 0))
-    var (events, bytes, last): ([JSONValue], Int, Int64) = ([], 0, start)
+    var events: [JSONValue] = []
+    var bytes: Int = 0
+    var last: Int64 = start
     var batch: [StoredRecord] = []
     for (version, offset) in found.events where bytes < Self.pageBytes {
       last = version

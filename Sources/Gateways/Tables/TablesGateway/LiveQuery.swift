@@ -43,7 +43,10 @@ final class LiveQuery: Feed, @unchecked Sendable {
 
   fileprivate init(_ request: RowsRequest, of projection: String, _ source: StreamSource, on loop: EventLoop)
   {
-    (self.request, self.projection, self.source, self.loop) = (request, projection, source, loop)
+    self.request = request
+    self.projection = projection
+    self.source = source
+    self.loop = loop
   }
 
   func run() async {
@@ -83,7 +86,8 @@ final class LiveQuery: Feed, @unchecked Sendable {
     }
     // This applies the revocations that precede the rows.
     try await source.confirm()
-    (checked, condition) = ((version, round), tables.condition(following: nil))
+    checked = (version, round)
+    condition = tables.condition(following: nil)
     if let result {
       output = result.0
       wakeSubscribers()
@@ -109,7 +113,8 @@ final class LiveQuery: Feed, @unchecked Sendable {
         "the result does not fit in one page of \(RowsRequest.pageRowsMaximum) rows and 16 MiB",
         hint: "give the query a limit, or follow a table")
     }
-    let (head, tail) = ("event: rows\ndata: ", "],\"position\":\(JSONValue(page.positions).text())}\n\n")
+    let head = "event: rows\ndata: "
+    let tail = "],\"position\":\(JSONValue(page.positions).text())}\n\n"
     var event = ByteBuffer(capacity: head.utf8.count + end + tail.utf8.count)
     event.append(head)
     event.append(page.bytes.slice(from: 0, count: end))
@@ -159,7 +164,10 @@ final class QueryStream: ClientStream, @unchecked Sendable {
       found = ($0, $1)
       return true
     }
-    (self.source, self.projection, self.name, initial) = (source, projection, name, found)
+    self.source = source
+    self.projection = projection
+    self.name = name
+    initial = found
     session = try StreamSession(client, source, on: loop)
     request = try RowsRequest(.query(name), shared + [("_limit", "\(RowsRequest.pageRowsMaximum)")])
     key = LiveQuery.Key(

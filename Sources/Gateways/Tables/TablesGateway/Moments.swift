@@ -52,7 +52,9 @@ final class Moments: Sendable {
   private let builds = AsyncSemaphore(permits: 1)
 
   init(in directory: FilePath, on loop: EventLoop, logger: Logger) {
-    (self.directory, self.loop, self.logger) = (directory, loop, logger)
+    self.directory = directory
+    self.loop = loop
+    self.logger = logger
   }
 
   /// Returns the tables of a moment, or throws the progress if they are not built within `wait`.
@@ -121,7 +123,8 @@ final class Moments: Sendable {
         state.tasks[oldest]?.cancel()
       }
       state.serial += 1
-      let (serial, entry) = (state.serial, Entry(key: key, lastUse: now))
+      let serial = state.serial
+      let entry = Entry(key: key, lastUse: now)
       state.entries[serial] = entry
       state.tasks[serial] = loop.spawn { await self.keep(key, of: projection, serial: serial) }
       return entry

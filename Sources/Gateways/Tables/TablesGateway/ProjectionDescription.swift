@@ -49,9 +49,8 @@ extension VisibleProjection {
     let tables = relations(with: .tables)
     for table in tables {
       // The name of a captured table may have any characters.
-      let (id, row) = (
-        PercentEncoding.encode(table.name), OpenAPISchema.row(table.columns).titled(table.name)
-      )
+      let id = PercentEncoding.encode(table.name)
+      let row = OpenAPISchema.row(table.columns).titled(table.name)
       add(
         .get, "tables/\(id)",
         Operation("list_\(id)", summary: "List rows of \(table.name).").filtering(table).paged(row))

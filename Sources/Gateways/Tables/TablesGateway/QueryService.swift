@@ -82,8 +82,12 @@ public final class QueryService: Sendable {
     _ catalogues: [any TableRegistry], log: EventLog, limits: Limits, directory: FilePath, on loop: EventLoop,
     logger: Logger
   ) {
-    (self.catalogues, self.limits, self.directory, pool) = (catalogues, limits, directory, loop.pool)
-    (self.log, time) = (log, loop.time)
+    self.catalogues = catalogues
+    self.limits = limits
+    self.directory = directory
+    pool = loop.pool
+    self.log = log
+    time = loop.time
     requests = MemoryBudget(bytesMaximum: limits.requestsMaximum, uncountedBytes: 0)
     exportSpace = MemoryBudget(bytesMaximum: limits.exportBytesMaximum)
     turns = QueryTurns(connections: limits.connections, waitMaximum: limits.queryTimeout)
@@ -127,7 +131,8 @@ public final class QueryService: Sendable {
     -> RowsRequest.Source
   {
     let projection = try visible(name, to: client)
-    let (tables, queries) = (projection.relations(with: .tables).map(\.name), projection.queries.map(\.name))
+    let tables = projection.relations(with: .tables).map(\.name)
+    let queries = projection.queries.map(\.name)
     if tables.contains(member) { return .table(member) }
     if queries.contains(member) { return .query(member) }
     try projection.require(.tables, member)
@@ -239,7 +244,8 @@ public final class QueryService: Sendable {
 
     func run(of moment: Moments.Tables?, from cursor: String?) async throws -> (Plan, RowDifferences.Run) {
       var part = request
-      (part.cursor, part.limit) = (cursor, RowDifferences.Run.rowsMaximum)
+      part.cursor = cursor
+      part.limit = RowDifferences.Run.rowsMaximum
       let build = (moment?.version ?? current).build
       let plan = try await plan(
         part, VisibleProjection(tables, schema: moment?.schema, to: client), build: build)
@@ -385,7 +391,8 @@ public final class QueryService: Sendable {
       let arguments = try Dictionary(request.arguments.map { ($0.name, $0.value) }) { _, _ in
         throw TablesError.invalid("a parameter of a query can be given only once")
       }
-      (statement, values) = (query.statement, try query.signature.values(of: arguments))
+      statement = query.statement
+      values = try query.signature.values(of: arguments)
       values["_caller"] = projection.client.name.map { .text($0) }
     case .sql(let text, let arguments):
       try projection.requireRight(to: request)

@@ -14,7 +14,8 @@ final class QueryTurns: Sendable {
   private let queues = LockedValue<[Queue: (turns: AsyncSemaphore, queries: Int)]>([:])
 
   init(connections: Int, waitMaximum: Duration) {
-    (self.connections, self.waitMaximum) = (connections, waitMaximum)
+    self.connections = connections
+    self.waitMaximum = waitMaximum
   }
 
   /// Waits until a query may run. The result must be passed to `leave`.

@@ -45,14 +45,17 @@ struct RowDifferences {
     unlimited.limit = .max
     encoder = RowEncoder(
       unlimited, columns: [Relation.Column("_change", .text)] + columns, paging: .counted(from: 0))
-    (self.paging, self.key, limit) = (paging, key, request.rowsMaximum)
+    self.paging = paging
+    self.key = key
+    limit = request.rowsMaximum
   }
 
   var isFull: Bool { count >= limit || encoder.output.count >= Run.bytesMaximum }
 
   /// Compares two runs that begin at the same key, as far as both are known.
   mutating func merge(_ earlier: Run, _ later: Run) throws(TablesError) {
-    var (old, new) = (earlier.rows, later.rows)
+    var old = earlier.rows
+    var new = later.rows
     while let least = least(old.first, new.first) {
       let before = old.first.map { hasSameKey($0, least) } == true ? old.popFirst() : nil
       let after = new.first.map { hasSameKey($0, least) } == true ? new.popFirst() : nil

@@ -26,7 +26,8 @@ public enum RowFormat: String, CaseIterable, Sendable {
     for type in field.commaSeparated.compactMap({ MediaType($0) }) {
       let quality = type["q"].flatMap { Double($0) } ?? 1
       if quality > best, let format = Self.allCases.first(where: { $0.mediaType == type.essence }) {
-        (self, best) = (format, quality)
+        self = format
+        best = quality
       }
     }
   }
@@ -47,7 +48,9 @@ struct RowEncoder {
   var next: String?
 
   init(_ request: RowsRequest, columns: [Relation.Column], paging: Paging) {
-    (self.request, self.columns, self.paging) = (request, columns, paging)
+    self.request = request
+    self.columns = columns
+    self.paging = paging
     switch request.format {
     case .json: output.append(request.isLookup ? #"{"row":"# : #"{"rows":["#)
     case .ndjson: break
@@ -75,7 +78,8 @@ struct RowEncoder {
           hint: "select fewer columns")
       }
       if request.format == .csv { appendLine(row) } else { appendObject(row) }
-      (last, count) = (row, count + 1)
+      last = row
+      count = count + 1
     }
     return true
   }
@@ -164,7 +168,8 @@ struct ExportFile: Sendable {
       try files.remove(path)
       return file
     }
-    (file, self.space) = (AsyncFile(opened, pool: pool, whenFull: .wait), space)
+    file = AsyncFile(opened, pool: pool, whenFull: .wait)
+    self.space = space
   }
 
   var range: FileRange {

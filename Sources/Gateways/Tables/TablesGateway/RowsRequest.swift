@@ -41,7 +41,8 @@ public struct RowsRequest: Sendable {
 
   /// - Parameter format: applies unless a parameter names another.
   public init(_ source: Source, _ parameters: [Parameter], format: RowFormat = .json) throws(TablesError) {
-    (self.source, self.format) = (source, format)
+    self.source = source
+    self.format = format
     for (name, value) in parameters {
       // A captured table may have a column such as `_id`, which `_id.eq` reaches.
       if name.hasPrefix("_") && !name.contains(".") {

@@ -219,7 +219,8 @@ enum Paging: Equatable, Sendable {
   }
 
   private static func checksum(of payload: ByteBuffer, _ scope: String) -> ByteBuffer {
-    var (covered, checksum) = (ByteBuffer(scope), ByteBuffer())
+    var covered = ByteBuffer(scope)
+    var checksum = ByteBuffer()
     covered.append(payload)
     checksum.append(bigEndian: CRC32C.checksum(of: covered.readable))
     return checksum

@@ -107,7 +107,8 @@ struct TableSnapshot: Sendable {
     // Compaction may remove a record for the sake of one beyond the goal, so the last pass must find no gap.
     var hasGap = true
     while exchange(&hasGap, with: false) {
-      let (goal, purgedEnd) = (try await table.lastCommit(), table.partition.progress.purgedEnd)
+      let goal = try await table.lastCommit()
+      let purgedEnd = table.partition.progress.purgedEnd
       while snapshot.next < goal.next {
         let (changes, next) = try await table.changes(in: snapshot.next..<goal.next)
         try await service.compute {
@@ -121,7 +122,8 @@ struct TableSnapshot: Sendable {
             }
           }
         }
-        (hasGap, snapshot.next) = (hasGap || changes.count < next - snapshot.next, next)
+        hasGap = hasGap || changes.count < next - snapshot.next
+        snapshot.next = next
       }
       snapshot.positions = goal.positions
       if table.partition.progress.purgedEnd != purgedEnd {

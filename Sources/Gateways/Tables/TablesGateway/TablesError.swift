@@ -19,7 +19,10 @@ public struct TablesError: Error, Sendable {
   public private(set) var cause: (any Error)?
 
   init(_ status: HTTPStatus, _ code: String, _ message: String, hint: String? = nil) {
-    (self.status, self.code, self.message, self.hint) = (status, code, message, hint)
+    self.status = status
+    self.code = code
+    self.message = message
+    self.hint = hint
   }
 
   public init(_ error: any Error) {

@@ -42,9 +42,13 @@ public final class TablesHandler: HTTPHandler {
     append: @escaping Appender, authenticate: @escaping Authenticator,
     confirm: @escaping @Sendable () async throws -> Void
   ) {
-    (self.service, self.origins, self.authenticate, self.logger) = (service, origins, authenticate, logger)
+    self.service = service
+    self.origins = origins
+    self.authenticate = authenticate
+    self.logger = logger
     changes = StreamSource(log, service, metrics: metrics, confirm: confirm)
-    (events, self.pages) = (EventRoutes(service: service, log: log, submit: append), pages)
+    events = EventRoutes(service: service, log: log, submit: append)
+    self.pages = pages
     routes = Dictionary(
       uniqueKeysWithValues: TablesPath.Route.allCases.map {
         ($0, HTTPRoute($0.rawValue, server: server, registry: metrics))
@@ -66,9 +70,9 @@ public final class TablesHandler: HTTPHandler {
     let parsed = Result { try exchange.request.queryParameters() }
     // The query has tokens and the values of rows, which do not belong in the access log.
     exchange.discardQuery()
-    let (path, query, method) = (
-      try exchange.request.withPath(TablesPath.init), try parsed.get(), exchange.request.method
-    )
+    let path = try exchange.request.withPath(TablesPath.init)
+    let query = try parsed.get()
+    let method = exchange.request.method
     exchange.route = routes[path.route]
     if method == .options { return try await exchange.respond(HTTPResponse(204)) }
     let isPost = path.route == .sql || path.route == .append
@@ -298,7 +302,8 @@ public final class TablesHandler: HTTPHandler {
         on: exchange.loop)
     }
     let head = HTTPResponseHead(fields: ["Content-Type": StreamSession.mediaType, "X-Accel-Buffering": "no"])
-    let (path, loop) = (exchange.request.path, exchange.loop)
+    let path = exchange.request.path
+    let loop = exchange.loop
     try await exchange.stream(head) { response throws(HTTPError) in
       self.streams.increment()
       defer { self.streams.decrement() }
@@ -355,15 +360,21 @@ public struct TablesPath: Sendable {
       }
       return text
     }
-    var (rest, count) = (path[...], 0)
+    var rest = path[...]
+    var count = 0
     func segment() throws(TablesError) -> String {
       if rest.isEmpty { return "" }
       let part = rest.dropFirst().prefix { $0 != UInt8(ascii: "/") }
-      (rest, count) = (rest[part.endIndex...], count + 1)
+      rest = rest[part.endIndex...]
+      count = count + 1
       return try decode(part)
     }
-    let (root, projection, kind, member) = (try segment(), try segment(), try segment(), try segment())
-    (self.projection, self.member) = (projection, member)
+    let root = try segment()
+    let projection = try segment()
+    let kind = try segment()
+    let member = try segment()
+    self.projection = projection
+    self.member = member
     key =
       rest.isEmpty
       ? []

@@ -16,7 +16,8 @@ final class TopicTail: Feed, @unchecked Sendable {
     private var pendingBytes = 0
 
     init(_ filters: [ChangeFilter], waking wakeup: AsyncCondition) {
-      (self.filters, self.wakeup) = (filters, wakeup)
+      self.filters = filters
+      self.wakeup = wakeup
     }
 
     var hasPending: Bool { !pending.isEmpty }
@@ -35,7 +36,9 @@ final class TopicTail: Feed, @unchecked Sendable {
     }
 
     fileprivate func fallBehind() {
-      (isLive, pending, pendingBytes) = (false, [], 0)
+      isLive = false
+      pending = []
+      pendingBytes = 0
       wakeup.wake()
     }
   }
@@ -55,7 +58,9 @@ final class TopicTail: Feed, @unchecked Sendable {
   private var awaitingCommit: [ObjectIdentifier: Subscriber] = [:]
 
   init(_ table: FollowedTable, on loop: EventLoop) {
-    (self.table, self.loop, end) = (table, loop, table.partition.extent().end.value)
+    self.table = table
+    self.loop = loop
+    end = table.partition.extent().end.value
   }
 
   func add(_ subscriber: Subscriber) {

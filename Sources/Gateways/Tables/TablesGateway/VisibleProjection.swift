@@ -11,7 +11,10 @@ public struct TablesClient: Sendable {
   /// The value of `:_caller`; nil for a client without a token.
   let name: String?
 
-  public init(_ rights: LogAccess.Rights?, name: String?) { (self.rights, self.name) = (rights, name) }
+  public init(_ rights: LogAccess.Rights?, name: String?) {
+    self.rights = rights
+    self.name = name
+  }
 
   /// The name under which it has a share of each limit.
   var account: String? { rights?.account }
@@ -51,9 +54,10 @@ struct VisibleProjection: Sendable {
 
   /// - Parameter schema: by default that of the tables in use.
   init(_ tables: any PublishedTables, schema: PublishedSchema? = nil, to client: TablesClient) {
-    (name, self.schema, topics, self.client) = (
-      tables.name.text, schema ?? tables.schema, tables.topics, client
-    )
+    name = tables.name.text
+    self.schema = schema ?? tables.schema
+    topics = tables.topics
+    self.client = client
   }
 
   func allows(_ right: ProjectionRight, _ member: String? = nil) -> Bool {

@@ -83,7 +83,8 @@ final class ServerState: Sendable {
     next.version = version &+ 1
     do {
       let bytes = try Self.bytes(of: next)
-      let (path, files) = (path, files)
+      let path = path
+      let files = files
       try await pool.perform(
         whenFull: .wait, refusal: { NeedleError.notRun($0) },
         { () throws(NeedleError) in

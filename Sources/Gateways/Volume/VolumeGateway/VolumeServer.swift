@@ -156,7 +156,8 @@ extension VolumeServer {
   /// A scrub without findings clears only those that it would have repeated.
   func recordScrub(of id: VolumeID, _ mode: VolumeServerPb_VolumeScrubMode, isSound: Bool) async {
     let coversAll = mode != .index && shards.volume(id) == nil
-    let (place, part) = (DamageList.Place.volume(id.rawValue), Int(mode.number))
+    let place = DamageList.Place.volume(id.rawValue)
+    let part = Int(mode.number)
     let before = damage.list[place]
     damage.change { list in
       list.record(isSound ? [:] : [part: 0], at: place, now: store.parts.time.wall.seconds) { known, _ in
@@ -563,7 +564,8 @@ extension MasterPb_VolumeEcShardInformationMessage {
     summary.shards.map { shard in
       var single = summary
       single.shards = [shard]
-      (single.needles, single.deletedNeedles) = (0, 0)
+      single.needles = 0
+      single.deletedNeedles = 0
       return Self(single)
     }
   }

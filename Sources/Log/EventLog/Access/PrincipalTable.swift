@@ -83,7 +83,8 @@ public struct Principal: Equatable, Sendable {
   public var onLog: Principal {
     guard permission == .none, !projections.isEmpty else { return self }
     var reader = self
-    (reader.permission, reader.topics) = (.read, [])
+    reader.permission = .read
+    reader.topics = []
     return reader
   }
 

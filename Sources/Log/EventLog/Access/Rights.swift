@@ -309,7 +309,8 @@ extension LogAccess {
     /// True if the principal may read all of the topics. A change topic is readable with a right on its
     /// table, or if all its sources are readable. The sources may be change topics themselves.
     private func mayRead(all topics: [String], _ principal: Principal) -> Bool {
-      var (pending, visited) = (topics, Set<String>())
+      var pending = topics
+      var visited = Set<String>()
       while let topic = pending.popLast() {
         guard let sources = access.changeSources(topic) else {
           if principal.permission < .read || refusal(.read, topic: topic, principal) != nil { return false }

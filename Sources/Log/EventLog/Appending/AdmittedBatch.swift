@@ -30,7 +30,8 @@ public struct AdmittedBatch: Sendable {
     try Self.check(header)
     let payload = try batch.payload(bytesMaximum: payloadBytesMaximum, isStrict: isFromClient)
     var records = RecordIterator(header, payload: payload.readable)
-    var (earliest, latest) = (Int64.max, Int64.min)
+    var earliest = Int64.max
+    var latest = Int64.min
     var keyless: [Int] = []
     var index = 0
     while let record = try records.next() {

@@ -36,7 +36,8 @@ struct DurabilityAcknowledgements {
         }
       }
       for (loop, waiters) in groups {
-        let (now, seconds) = (now, seconds)
+        let now = now
+        let seconds = seconds
         let isTaken = loop.post { _ in for waiter in waiters { Self.resume(waiter, now, seconds) } }
         precondition(isTaken, "an event loop outlives its tasks")
       }

@@ -49,7 +49,8 @@ final class PartitionWriter {
   /// True if the round has enough partitions for the write-ahead log.
   private var isRoundWide = false
   /// The changes that `publish` has not announced yet.
-  private var (hasWritten, hasCommitted) = (false, false)
+  private var hasWritten = false
+  private var hasCommitted = false
   /// The time at which queued records are written, although no caller waits.
   private var writeDue: MonotonicInstant?
   private var unsyncedBytes = 0
@@ -69,7 +70,8 @@ final class PartitionWriter {
     metrics: PartitionMetrics,
     preallocator: SegmentPreallocator
   ) {
-    (partition, self.topicID) = (directory.partition, topicID)
+    partition = directory.partition
+    self.topicID = topicID
     self.directory = directory
     self.settings = shared.writerSettings(settings)
     self.queue = queue
@@ -80,7 +82,9 @@ final class PartitionWriter {
     segment = recovered.writer
     producers = recovered.producers
     hasMarker = recovered.hasMarker
-    (writtenEnd, syncedEnd, highWatermark) = (recovered.end, recovered.end, recovered.highWatermark)
+    writtenEnd = recovered.end
+    syncedEnd = recovered.end
+    highWatermark = recovered.highWatermark
     uncommittedEnds = recovered.uncommittedEnds
     isReplicated = shared.replica != nil
     commitLimit = isReplicated ? highWatermark : .max
@@ -98,7 +102,8 @@ final class PartitionWriter {
   ///
   /// - Parameter hasOtherWork: true if other partitions wait for the thread, or it is about to stop.
   func service(isRoundWide: Bool, hasOtherWork: () -> Bool) {
-    (self.isRoundWide, writeDue) = (isRoundWide, nil)
+    self.isRoundWide = isRoundWide
+    writeDue = nil
     let now = shared.time.monotonic
     let (readiness, requests) = queue.withLock { ($0.readiness(now: now), $0.takeWriterRequests()) }
     if let waiter = requests.retire {
@@ -364,7 +369,9 @@ final class PartitionWriter {
   private func recordSynced() throws(FileError) {
     precondition(
       segment?.unsynced.isEmpty != false, "records are synced before the high watermark passes them")
-    (unsyncedBytes, unsyncedSince, syncedEnd) = (0, nil, writtenEnd)
+    unsyncedBytes = 0
+    unsyncedSince = nil
+    syncedEnd = writtenEnd
     try commit()
   }
 
@@ -379,7 +386,8 @@ final class PartitionWriter {
     }
     try openDurableEndFile()
     try durableEndFile?.write(end)
-    (highWatermark, hasCommitted) = (end, true)
+    highWatermark = end
+    hasCommitted = true
   }
 
   /// Announces progress to readers, replication and callers after each step of a round. It does no I/O.
@@ -461,7 +469,8 @@ final class PartitionWriter {
     let new = try SegmentWriter.begin(directory, base: base, preallocated: preallocator.take())
     if isReplicated { try Fingerprints.seal(old, in: directory) }
     segment = new
-    (segmentSince, isRollDue) = (nil, false)
+    segmentSince = nil
+    isRollDue = false
     table.recordRoll(to: new.index, sealedBytes: old.bytes)
     // A follower skips a gap in its leader's offsets only now. Without the new segment, recovery would report
     // the records in the gap as missing.
@@ -550,12 +559,15 @@ final class PartitionWriter {
     segment = recovered.writer
     producers = recovered.producers
     hasMarker = recovered.hasMarker
-    (writtenEnd, syncedEnd, highWatermark) = (recovered.end, recovered.end, recovered.highWatermark)
+    writtenEnd = recovered.end
+    syncedEnd = recovered.end
+    highWatermark = recovered.highWatermark
     if isReplicated { commitLimit = highWatermark }
     uncommittedEnds = recovered.uncommittedEnds
     unsyncedBytes = 0
     unsyncedSince = nil
-    (segmentSince, isRollDue) = (nil, false)
+    segmentSince = nil
+    isRollDue = false
     table.recordReopened(recovered)
     queue.withLock { $0.reopen(nextOffset: recovered.end, producers: recovered.producers) }
   }

@@ -38,7 +38,8 @@ public final class WriteWatchdog: Sendable {
   ///
   /// - Returns: the time for which a write has hung; nil if no write hangs.
   public func check() -> Duration? {
-    let (shared, now) = (log.shared, log.shared.time.monotonic)
+    let shared = log.shared
+    let now = log.shared.time.monotonic
     let (stall, wasStalled) = state.withLock { state in
       state.observation = log.writerStep.map { [last = state.observation] step in
         guard var last, last.step == step else { return Observation(step: step, since: now) }

@@ -136,7 +136,10 @@ final class WriterThread: Sendable {
       for partition in pending where !round.contains(where: { $0 === partition }) { round.append(partition) }
     }
     let isWide = round.count >= WriteAheadLog.partitionsMinimum
-    var (unsynced, next, ownSyncs, start) = ([Partition](), 0, 0, time.monotonic)
+    var unsynced = [Partition]()
+    var next = 0
+    var ownSyncs = 0
+    var start = time.monotonic
     while next < round.count {
       let partition = round[next]
       step(of: partition, &schedule) { writer in
@@ -161,7 +164,8 @@ final class WriterThread: Sendable {
     if small.count >= WriteAheadLog.partitionsMinimum
       || small.contains(where: \.writer.value.prefersWriteAhead)
     {
-      let (shared, start) = (small[0].shared, time.monotonic)
+      let shared = small[0].shared
+      let start = time.monotonic
       if step({ shared.writeAhead.append(small.compactMap(\.writer.value.writeAheadEntry)) }) {
         let duration = time.monotonic.since(start)
         shared.replica?.noteSync(taking: duration)

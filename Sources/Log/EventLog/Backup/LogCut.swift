@@ -13,7 +13,11 @@ public struct PartitionCut: Sendable {
     public let gaps: KnownGaps
 
     public init(topicID: UUID, index: Int, first: Int64, end: Int64, gaps: KnownGaps = .none) {
-      (self.topicID, self.index, self.first, self.end, self.gaps) = (topicID, index, first, end, gaps)
+      self.topicID = topicID
+      self.index = index
+      self.first = first
+      self.end = end
+      self.gaps = gaps
     }
   }
 
@@ -138,7 +142,8 @@ public struct BatchSplitter: Sendable {
     bytes: ByteBuffer, headers: [RecordBatchHeader]
   ) {
     if pending.isEmpty { pending = bytes } else { pending.append(bytes) }
-    var (rest, headers) = (pending, [RecordBatchHeader]())
+    var rest = pending
+    var headers = [RecordBatchHeader]()
     while rest.count >= RecordBatchHeader.byteCount {
       let length = try RecordBatchHeader(parsing: rest.readable).totalBytes
       if length > rest.count { break }

@@ -87,7 +87,10 @@ public struct RestoredPartition: Sendable {
     throws(FileError)
   {
     self.epochFile = epochFile
-    (self.directory, self.start, end, self.moment) = (directory, start, start, moment)
+    self.directory = directory
+    self.start = start
+    end = start
+    self.moment = moment
     segment = (
       try directory.files.open(directory.log(start), [.write, .create]), start, 0, IndexBuilder(base: start)
     )

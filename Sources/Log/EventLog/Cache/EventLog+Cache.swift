@@ -74,7 +74,8 @@ extension EventLog {
   ///
   /// - Returns: the time before which records have expired, the size that must remain, and the first offset that is still needed.
   public func remoteRetention(of partition: Partition) -> (time: Int64?, bytes: Int?, needed: Int64)? {
-    let (settings, offsets) = (partition.settings, partition.remoteOffsets)
+    let settings = partition.settings
+    let offsets = partition.remoteOffsets
     guard !offsets.isEmpty, settings.cleanup.deletes,
       settings.retentionAge != nil || settings.retentionBytes != nil,
       !isComplete(partition), !isBeingCopied, !isHeld(partition),

@@ -45,7 +45,8 @@ enum RemoteStart {
   }
 
   static func replace(with offset: Int64?, in directory: SegmentDirectory) throws(FileError) {
-    let (files, path) = (directory.files, directory.path / fileName)
+    let files = directory.files
+    let path = directory.path / fileName
     if let offset {
       try files.replace(atomically: path, with: ChecksummedOffset.encode(offset, magic: magic))
     } else if try files.exists(path) {

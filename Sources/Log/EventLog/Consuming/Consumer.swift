@@ -103,7 +103,8 @@ public final class Consumer<Element: Sendable>: Sendable {
   private var isEnding: Bool { Task.isCancelled || state.withLock { $0.isStopped } }
 
   private func attempt(_ body: (Attempt) async throws -> Void) async throws {
-    let (channel, source) = (Channel(), source)
+    let channel = Channel()
+    let source = source
     try await withThrowingTaskGroup(of: Void.self) { group in
       group.addTask {
         do {
@@ -160,7 +161,8 @@ public final class Consumer<Element: Sendable>: Sendable {
     ///   position was stored.
     @discardableResult
     public func commit(atMostEvery interval: Duration = .zero) async throws -> Bool {
-      let (now, pending) = (consumer.time.monotonic, progress.withLock { $0 })
+      let now = consumer.time.monotonic
+      let pending = progress.withLock { $0 }
       // The interval is ignored after a failure, because only a stored position clears the failure, and there
       // may be no later call.
       let isDue = now.since(pending.storedAt) >= interval || consumer.state.withLock { $0.failure != nil }

@@ -75,7 +75,8 @@ private struct DecodingSource<Source: ConsumerSource, Element: Sendable>: Consum
 
   func read(_ send: (ConsumerBatch<Element>) async throws -> Void) async throws {
     try await source.read { batch in
-      var (elements, malformed): ([Element], [DeadLetter]) = ([], batch.malformed)
+      var elements: [Element] = []
+      var malformed: [DeadLetter] = batch.malformed
       for encoded in batch.elements {
         do {
           if let element = try decode(encoded) { elements.append(element) }
@@ -198,9 +199,11 @@ public struct TopicSource: ConsumerSource {
   private func read(
     _ partition: Partition, of id: UUID, from position: inout LogOffset
   ) async throws(LogError) -> ConsumerBatch<ConsumedRecord> {
-    let (start, stable) = (max(position, partition.extent().first), partition.lastStableOffset)
+    let start = max(position, partition.extent().first)
+    let stable = partition.lastStableOffset
     var subscription = try await partition.subscribe(from: .offset(start))
-    var (records, unreadable): ([ConsumedRecord], [DeadLetter]) = ([], [])
+    var records: [ConsumedRecord] = []
+    var unreadable: [DeadLetter] = []
     var bytes = 0
     let timeline = log.timeline(of: topic)
     while records.count < Self.recordsMaximum && bytes < Self.bytesMaximum {

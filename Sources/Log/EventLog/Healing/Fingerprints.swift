@@ -53,7 +53,8 @@ public struct Fingerprints {
       guard let entry, entry.offset >= 0, Self.encode([entry], owner: owner) == stored else {
         // The lost entry may have withdrawn an earlier entry, so the earlier entries of segments cannot be
         // trusted.
-        (isWhole, segments) = (false, [:])
+        isWhole = false
+        segments = [:]
         continue
       }
       switch entry.kind {
@@ -152,7 +153,8 @@ public struct Fingerprints {
         try directory.files.open(directory.log(base), .read)
       })
     else { return nil }
-    var (first, bytes) = (ByteBuffer(), try file.status().bytes)
+    var first = ByteBuffer()
+    var bytes = try file.status().bytes
     try file.extend(&first, to: RecordBatchHeader.byteCount, at: 0)
     guard let header = BatchDetector.header(first), header.totalBytes <= bytes else { return nil }
     if header.crc != known {
@@ -198,7 +200,8 @@ public struct Fingerprints {
         entries.append(entry)
       }
     }
-    let (known, path) = (others.union(segments.values), directory.path / Self.fileName)
+    let known = others.union(segments.values)
+    let path = directory.path / Self.fileName
     if isWhole && known.isSuperset(of: entries) && known.count < 2 * entries.count + 100 { return }
     if entries.isEmpty { return try directory.files.open(path, [.write, .create, .truncate]).close() }
     try directory.files.replace(

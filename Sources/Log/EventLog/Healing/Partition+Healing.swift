@@ -143,7 +143,8 @@ extension Partition {
   private func report(_ found: Corruption, inSegment base: Int64, missing: Range<Int64>) {
     if found.missing == missing { return }
     var damage = found
-    (damage.isReplicated, damage.missing) = (true, missing)
+    damage.isReplicated = true
+    damage.missing = missing
     scrubFindings.withLock { $0[base] = .damaged(damage) }
     queue.withLock { if case .refusing(.damaged) = $0.status { $0.status = .refusing(.damaged(damage)) } }
     shared.logger.error(

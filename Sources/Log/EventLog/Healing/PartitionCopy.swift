@@ -84,7 +84,8 @@ struct IntactBatches: Sendable {
   let verdict: Fingerprints.Verdict
 
   init(inSegment base: Int64, of partition: Partition) throws(FileError) {
-    let (directory, progress) = (partition.directory, partition.progress)
+    let directory = partition.directory
+    let progress = partition.progress
     offsets = base..<max(base, partition.table.segment(after: base)?.base ?? progress.end)
     gaps = try KnownGaps.load(directory).gaps
     file = try FileError.nilIfNotFound { () throws(FileError) in
@@ -109,7 +110,8 @@ struct IntactBatches: Sendable {
     var iterator = SegmentIterator(file, fileBytes: try file.status().bytes, scope)
     while let step = try iterator.next() {
       guard case .batch(let batch, let position) = step else { continue }
-      let (header, expected) = (batch.header, runs.last?.offsets.upperBound ?? scope.base)
+      let header = batch.header
+      let expected = runs.last?.offsets.upperBound ?? scope.base
       if epochs.hasTakenBack(header) { return }
       let isAdjacent = position == runs.last?.positions.upperBound ?? 0
       let continues =
@@ -129,7 +131,8 @@ struct IntactBatches: Sendable {
   /// Reads the first batches of a range; nil if no intact batch has the first offset of the range.
   func read(_ range: Range<Int64>) throws(FileError) -> ByteBuffer? {
     guard let file, let run = runs.first(where: { $0.offsets.contains(range.lowerBound) }) else { return nil }
-    var (bytes, batches) = (ByteBuffer(capacity: run.positions.count), ByteBuffer())
+    var bytes = ByteBuffer(capacity: run.positions.count)
+    var batches = ByteBuffer()
     try file.read(exactly: run.positions.count, into: &bytes, at: run.positions.lowerBound)
     while let header = BatchDetector.header(bytes), header.totalBytes <= bytes.count,
       batches.isEmpty || header.baseOffset < range.upperBound

@@ -32,8 +32,12 @@ final class SegmentRebuild: @unchecked Sendable {
     let own = try IntactBatches(inSegment: base, of: partition)
     let output = try CleanedSegment(partition.directory, base: base)
     self.output = output
-    (self.own, self.partition, self.sources) = (own, partition, sources)
-    (next, written, gaps) = (base, base, own.gaps)
+    self.own = own
+    self.partition = partition
+    self.sources = sources
+    next = base
+    written = base
+    gaps = own.gaps
   }
 
   /// Fills the new file, and returns the first range of offsets that no copy has; nil if the new file is
@@ -42,7 +46,8 @@ final class SegmentRebuild: @unchecked Sendable {
     let end = own.offsets.upperBound
     while next < end {
       if Task.isCancelled { throw .cancelled }
-      let (from, rest) = (next, own.runs.filter { $0.offsets.upperBound > next })
+      let from = next
+      let rest = own.runs.filter { $0.offsets.upperBound > next }
       let certain = rest.first(where: \.isCertain)?.offsets.lowerBound ?? end
       if certain > from { try await fetch(from..<certain) }
       if next > from { continue }
@@ -98,7 +103,8 @@ final class SegmentRebuild: @unchecked Sendable {
   private func append(_ batch: RecordBatch) throws(FileError) {
     if batch.header.baseOffset > written { isSparse = true }
     try output.append(batch)
-    (next, written) = (batch.header.nextOffset, batch.header.nextOffset)
+    next = batch.header.nextOffset
+    written = batch.header.nextOffset
   }
 
   /// Replaces the damaged file with the new file.

@@ -64,7 +64,8 @@ extension EventLog {
     async throws(LogError) -> Output
   {
     guard hasTopic(.moments) else { return body(MomentTable()) }
-    let (id, records) = (try topic(.moments).id, try partition(MomentTable.partition))
+    let id = try topic(.moments).id
+    let records = try partition(MomentTable.partition)
     return try await shared.pool.perform { [shared] () throws(LogError) in
       try shared.moments.cache.withLock { cache throws(LogError) in
         let extent = records.extent()
@@ -134,7 +135,8 @@ extension EventLog {
     shared.committing.withLock { state in
       for (id, partitions) in partitionsByTopic {
         for partition in partitions where partition.id.topic != .moments {
-          let (key, end) = (LogMoment.Key(id, partition.id.index), partition.extent().end)
+          let key = LogMoment.Key(id, partition.id.index)
+          let end = partition.extent().end
           found.append((key, partition.openingFailure == nil ? end.value : nil))
           guard partition.lastStableOffset < end else { continue }
           for entry in partition.producers
@@ -156,7 +158,8 @@ extension EventLog {
     var settings = TopicSettings()
     settings.preallocation = .none
     // The limits are high because a single record holds all the cuts that are left after thinning.
-    (settings.recordBytesMaximum, settings.batchBytesMaximum) = (32 << 20, 32 << 20)
+    settings.recordBytesMaximum = 32 << 20
+    settings.batchBytesMaximum = 32 << 20
     settings.queueBytesMaximum = 64 << 20
     return try await topic(.moments, creating: settings).partitions[0]
   }

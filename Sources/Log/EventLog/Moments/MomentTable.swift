@@ -8,7 +8,10 @@ public struct LogMoment: Equatable, Sendable {
     let topicID: UUID
     let index: Int
 
-    public init(_ topicID: UUID, _ index: Int) { (self.topicID, self.index) = (topicID, index) }
+    public init(_ topicID: UUID, _ index: Int) {
+      self.topicID = topicID
+      self.index = index
+    }
   }
 
   /// The time of the cut, in milliseconds since 1970.
@@ -20,7 +23,10 @@ public struct LogMoment: Equatable, Sendable {
   /// True if the cut after this cut was thinned out, so that the log may have changed long before the next cut that is left.
   public internal(set) var isCoarse = false
 
-  public init(time: Int64, ends: [Key: Int64] = [:]) { (self.time, self.ends) = (time, ends) }
+  public init(time: Int64, ends: [Key: Int64] = [:]) {
+    self.time = time
+    self.ends = ends
+  }
 }
 
 /// The recorded cuts of a log, and the rules that find the cut for a time. A cut has the ends of all
@@ -128,7 +134,8 @@ public struct MomentTable: Sendable {
     var tails: [Int] = []
     var previous = [Int?](repeating: nil, count: cuts.count)
     for (index, cut) in cuts.enumerated() where cut.time <= now {
-      var (low, high) = (0, tails.count)
+      var low = 0
+      var high = tails.count
       while low < high {
         let middle = (low + high) / 2
         if cuts[tails[middle]].time <= cut.time { low = middle + 1 } else { high = middle }
@@ -156,7 +163,8 @@ public struct MomentTable: Sendable {
     if count < limits.cuts && offsetCount + changes.count <= limits.offsets {
       return Self.event([cut], after: count)
     }
-    var (table, fraction) = (self, 1 / Double(count + 1))
+    var table = self
+    var fraction = 1 / Double(count + 1)
     table.add(cut)
     while table.count > 2 && (table.count > limits.cuts / 2 || table.offsetCount > limits.offsets / 2) {
       table = table.thinned(to: fraction)
@@ -168,13 +176,15 @@ public struct MomentTable: Sendable {
   /// Drops cuts as long as no gap exceeds a fraction of its age. Gaps and ages are counted in cuts, and the first cut stays.
   private func thinned(to fraction: Double) -> MomentTable {
     let newest = Double(cuts[count - 1].number)
-    var (isKept, later) = ([Bool](repeating: true, count: count), newest)
+    var isKept = [Bool](repeating: true, count: count)
+    var later = newest
     for index in (1..<count - 1).reversed() {
       isKept[index] = later - Double(cuts[index - 1].number) > (abs(newest - later) + 1) * fraction
       if isKept[index] { later = Double(cuts[index].number) }
     }
     if !isKept.contains(false) { return self }
-    var (table, merged) = (MomentTable(), [LogMoment.Key: Int64]())
+    var table = MomentTable()
+    var merged = [LogMoment.Key: Int64]()
     for (index, var cut) in cuts.enumerated() {
       for (key, end) in cut.changes { merged[key] = end }
       guard isKept[index] else { continue }
@@ -192,7 +202,8 @@ public struct MomentTable: Sendable {
   var replacement: Varve_Log_V1_CutsRecorded { Self.event(cuts, after: 0) }
 
   private static func event(_ cuts: some Sequence<Cut>, after count: Int) -> Varve_Log_V1_CutsRecorded {
-    var (event, topics) = (Varve_Log_V1_CutsRecorded(), [UUID: UInt32]())
+    var event = Varve_Log_V1_CutsRecorded()
+    var topics = [UUID: UInt32]()
     func encode(_ offset: Int64, in key: LogMoment.Key, of producer: Int64 = 0) -> Varve_Log_V1_CutOffset {
       var entry = Varve_Log_V1_CutOffset()
       entry.topic = topics[key.topicID] ?? UInt32(topics.count)
@@ -201,13 +212,16 @@ public struct MomentTable: Sendable {
         key.topicID.append(to: &id)
         event.topicIds.append(id)
       }
-      (entry.partition, entry.offset, entry.producerID) = (UInt32(key.index), offset, producer)
+      entry.partition = UInt32(key.index)
+      entry.offset = offset
+      entry.producerID = producer
       return entry
     }
     event.cutsBefore = UInt32(count)
     for cut in cuts {
       var encoded = Varve_Log_V1_Cut()
-      (encoded.number, encoded.timeMs) = (cut.number, cut.time)
+      encoded.number = cut.number
+      encoded.timeMs = cut.time
       encoded.ends = cut.changes.map { encode($0.value, in: $0.key) }
       for (key, open) in cut.openTransactions {
         encoded.openTransactions += open.map { encode($0.value, in: key, of: $0.key) }

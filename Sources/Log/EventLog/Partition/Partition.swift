@@ -141,7 +141,10 @@ public final class Partition: Sendable {
   /// use this method.
   func reopen() async {
     await suspend { (waiter: Waiter<Void>) in
-      updateWriterRequests { ($0.reopen, $0.afterReopening) = (true, waiter) }
+      updateWriterRequests {
+        $0.reopen = true
+        $0.afterReopening = waiter
+      }
     }
   }
 

@@ -290,7 +290,9 @@ public struct BatchReader: Sendable {
       version: found.version, isSwap: found.isSwap)
     let entry = try lookup(in: info)?.confirmed(in: file)
     segment = OpenSegment(info: info, file: ReaderFile(file, in: source.readerFiles), inode: status.inode)
-    (block, position, expected) = (ByteBuffer(), 0, info.base)
+    block = ByteBuffer()
+    position = 0
+    expected = info.base
     return (entry, nil)
   }
 
@@ -307,12 +309,18 @@ public struct BatchReader: Sendable {
   private mutating func seek(to entry: OffsetIndexEntry) throws(LogError) {
     guard let open = segment else { return }
     var isFound = false
-    defer { if !isFound { (block, position) = (ByteBuffer(), 0) } }
+    defer {
+      if !isFound {
+        block = ByteBuffer()
+        position = 0
+      }
+    }
     position = Int(entry.position)
     guard try makeReadable(RecordBatchHeader.byteCount, in: open), let header = nextHeader,
       header.lastOffset - open.info.base == Int64(entry.relativeOffset)
     else { return }
-    (isFound, expected) = (true, header.baseOffset)
+    isFound = true
+    expected = header.baseOffset
   }
 
   private mutating func openFollowing() throws(LogError) -> Bool {

@@ -91,7 +91,9 @@ extension LogSubscription {
   /// - Throws: `LogError.cancelled` if the task is cancelled, `LogError.closed` if the log is closed and
   ///   everything was read.
   public func waitForMore(atMost timeout: Duration) async throws(LogError) -> Bool {
-    let (partition, offset, isolation) = (partition, reader.nextOffset, reader.options.isolation)
+    let partition = partition
+    let offset = reader.nextOffset
+    let isolation = reader.options.isolation
     let time = partition.shared.time
     let outcome: Result<Bool, LogError> = await withTaskGroup(of: Result<Bool, LogError>.self) { group in
       group.addTask {

@@ -90,7 +90,9 @@ public final class SegmentRange: Sendable {
     else { return nil }
     bytes = FileRange(
       descriptor: descriptor, offset: Int64(first.position), count: end.position - first.position)
-    (next, self.file, self.permit) = (LogOffset(end.offset), file, permit)
+    next = LogOffset(end.offset)
+    self.file = file
+    self.permit = permit
   }
 }
 

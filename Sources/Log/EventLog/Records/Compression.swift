@@ -157,7 +157,8 @@ enum Decompression {
     case .snappy: try Snappy.checkVersion(of: source)
     case .lz4:
       // The flags follow the magic number.
-      let (independentBlocks, dictionary): (UInt8, UInt8) = (0x20, 0x01)
+      let independentBlocks: UInt8 = 0x20
+      let dictionary: UInt8 = 0x01
       guard source.count > 4, source[4] & (independentBlocks | dictionary) == independentBlocks else {
         throw .compressionFailed("lz4: the frame must have independent blocks and no dictionary")
       }

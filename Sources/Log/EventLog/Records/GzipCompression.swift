@@ -59,7 +59,8 @@ final class GzipDecompressor {
     stream.avail_in = UInt32(clamping: source.count)
     stream.next_out = target.baseAddress?.assumingMemoryBound(to: UInt8.self)
     stream.avail_out = UInt32(clamping: target.count)
-    let (input, output) = (Int(stream.avail_in), Int(stream.avail_out))
+    let input = Int(stream.avail_in)
+    let output = Int(stream.avail_out)
     let result = inflate(&stream, Z_NO_FLUSH)
     try Gzip.check(result)
     if result == Z_STREAM_END { try Gzip.check(inflateReset(&stream)) }

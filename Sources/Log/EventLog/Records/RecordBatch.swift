@@ -51,7 +51,8 @@ public struct RecordBatch: Sendable {
 
   /// A copy with another header and a new checksum.
   package func replacingHeader(with header: RecordBatchHeader) -> RecordBatch {
-    var (header, changed) = (header, bytes)
+    var header = header
+    var changed = bytes
     changed.withMutableReadableBytes { memory in
       guard let start = memory.baseAddress else { preconditionFailure("a batch has a header") }
       BatchFinalizer.seal(&header, recordBytes: memory.count - RecordBatchHeader.byteCount, at: start)
@@ -253,7 +254,8 @@ extension RecordBatch {
     read records: [StoredRecord], covering offsets: Range<Int64>, leaderEpoch: Int32,
     producer: ProducerSequence? = nil
   ) throws(LogError) {
-    let (base, timestamp) = (offsets.lowerBound, records.first?.timestamp ?? 0)
+    let base = offsets.lowerBound
+    let timestamp = records.first?.timestamp ?? 0
     let header = RecordBatchHeader(
       baseOffset: base, leaderEpoch: leaderEpoch, lastOffsetDelta: 0, baseTimestamp: timestamp,
       maxTimestamp: timestamp, producerID: producer?.id ?? -1, producerEpoch: producer?.epoch ?? -1,

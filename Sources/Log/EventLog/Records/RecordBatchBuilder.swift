@@ -57,7 +57,10 @@ public struct RecordBatchBuilder: ~Copyable {
 
   @usableFromInline
   mutating func begin(valueBytes: Int, headerBytes: Int, timestamp: Int64) {
-    if recordCount == 0 { (baseTimestamp, maxTimestamp) = (timestamp, timestamp) }
+    if recordCount == 0 {
+      baseTimestamp = timestamp
+      maxTimestamp = timestamp
+    }
     maxTimestamp = max(maxTimestamp, timestamp)
     let delta = timestamp &- baseTimestamp
     let body =

@@ -55,7 +55,8 @@ public struct LogScrubber: Sendable {
       time: time)
     await job.run(logger: log.shared.logger) {
       guard await control.waitWhilePaused() else { throw CancellationError() }
-      var (pass, total) = (LogScrubber(log), 0)
+      var pass = LogScrubber(log)
+      var total = 0
       control.beginPass(total: pass.sections.reduce(0) { $0 + $1.records })
       while let bytes = try await pass.step(
         bytesMaximum: min(control.status.bytesPerSecond, stepBytesMaximum))
@@ -111,7 +112,8 @@ public struct LogScrubber: Sendable {
   }
 
   private static func scrub(_ section: Section, _ bytesMaximum: Int) -> (rest: Section?, bytes: Int) {
-    var (section, bytes) = (section, 0)
+    var section = section
+    var bytes = 0
     let partition = section.partition
     section.next = max(section.next, LogOffset(partition.progress.first))
     // A partition that refuses appends is reported already.
@@ -136,7 +138,8 @@ public struct LogScrubber: Sendable {
 
   /// Throws if a sealed segment has lost its last batches.
   private static func checkEnd(of section: Section) throws(LogError) {
-    let (directory, segments) = (section.partition.directory, section.partition.table.segments)
+    let directory = section.partition.directory
+    let segments = section.partition.table.segments
     let index = segments.partitionPoint { $0.base < section.base }
     guard index + 1 < segments.count, segments[index].base == section.base, !segments[index].isSwap else {
       return
@@ -156,7 +159,8 @@ public struct LogScrubber: Sendable {
   }
 
   private static func report(_ error: LogError, in section: Section) {
-    let (partition, name) = (section.partition, LoggingValue.string(section.partition.id.description))
+    let partition = section.partition
+    let name = LoggingValue.string(section.partition.id.description)
     guard error.isDamage else {
       return partition.shared.logger.warning(
         "scrubbing a segment failed", ["partition": name, "cause": .error(error)])

@@ -36,7 +36,9 @@ struct PartitionRecovery {
     if committed != nil, case .damaged(var damage) = recovered.failure {
       // Nothing can be read, but healing needs to know the segments.
       damage.isReplicated = true
-      (recovered.damage, recovered.failure, recovered.writer) = (damage, .damaged(damage), nil)
+      recovered.damage = damage
+      recovered.failure = .damaged(damage)
+      recovered.writer = nil
     } else if let failure = recovered.failure {
       throw failure
     }
@@ -129,7 +131,8 @@ struct PartitionRecovery {
     if restoredEpoch > 0 && recovered.writer != nil {
       epochs = epochs.adding(restoredEpoch, at: recovered.end)
     }
-    (recovered.history.epochs, epochFile[directory.partition]) = (epochs, epochs)
+    recovered.history.epochs = epochs
+    epochFile[directory.partition] = epochs
   }
 
   private func storeDerivedFiles(of recovered: RecoveredPartition, _ old: PartitionManifest?)
@@ -343,7 +346,8 @@ struct PartitionRecovery {
     // A power cut neither removes nor damages the file with the high watermark.
     let mayBeTorn = end.nextOffset >= durableEnd && highWatermark != .missing && highWatermark != .damaged
     if let tail, tail.end > durableEnd, !(tail.isTorn && mayBeTorn) {
-      (durableEnd, reason) = (tail.end, "valid records up to \(tail.end) follow")
+      durableEnd = tail.end
+      reason = "valid records up to \(tail.end) follow"
     } else if cut == nil, highWatermark == .damaged, case .broken = end.remainder {
       durableEnd = end.nextOffset + 1
       reason = "\(SegmentDirectory.durableEndName) is damaged too and it may have been durable"
@@ -521,7 +525,8 @@ struct PartitionRecovery {
     logger.warning("rebuilding transaction indexes", ["partition": name])
     var replay = try TransactionReplay(directory, gaps: try KnownGaps.load(directory).gaps)
     try replay.run(recovered.segments.map { ($0.base, directory.log($0.base)) }, end: recovered.highWatermark)
-    (recovered.aborted, recovered.hasReplayed) = (replay.aborted, true)
+    recovered.aborted = replay.aborted
+    recovered.hasReplayed = true
     // The outcome of a transaction may be lost with both its `.txnindex` entry and its marker. Only a repair
     // may decide the outcome.
     if let damage = recovered.damage ?? replay.damage { recovered.failure = .damaged(damage) }

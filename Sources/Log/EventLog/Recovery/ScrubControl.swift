@@ -29,7 +29,8 @@ public final class ScrubControl: Sendable {
 
   public init(bytesPerSecond: Int, time: any TimeSource) {
     precondition(bytesPerSecond > 0)
-    (state, self.time) = (LockedValue(Status(bytesPerSecond: bytesPerSecond)), time)
+    state = LockedValue(Status(bytesPerSecond: bytesPerSecond))
+    self.time = time
   }
 
   public var status: Status { state.withLock { $0 } }

@@ -23,7 +23,8 @@ struct SegmentTail {
     var bytes = SegmentFileReader(file, count: fileBytes)
     if try bytes.firstNonzero(from: position) >= fileBytes { return nil }
     var iterator = SegmentIterator(file, fileBytes: fileBytes, scope)
-    var (last, isTorn): ((end: Int64, position: Int)?, Bool) = (nil, false)
+    var last: (end: Int64, position: Int)? = nil
+    var isTorn: Bool = false
     while let step = try iterator.next() {
       if case .batch(_, let start) = step, start > position { last = (iterator.expected, iterator.position) }
       if case .bad(let range, let offset, _) = step, range.lowerBound == position {
@@ -31,7 +32,9 @@ struct SegmentTail {
       }
     }
     guard let last else { return nil }
-    (end, endPosition, self.isTorn) = (last.end, last.position, isTorn)
+    end = last.end
+    endPosition = last.position
+    self.isTorn = isTorn
   }
 
   /// True if a sector of some invalid bytes was never written.
@@ -39,7 +42,8 @@ struct SegmentTail {
   /// - Parameter offset: the base offset of the batch that should begin there.
   static func isTorn(_ range: Range<Int>, offset: Int64, in file: File) throws(FileError) -> Bool {
     var bytes = SegmentFileReader(file, count: try file.status().bytes)
-    var (start, limit) = (range.lowerBound, range.upperBound)
+    var start = range.lowerBound
+    var limit = range.upperBound
     // The bytes that look like the next batch may be a value within this batch.
     if let header = BatchDetector.header(try bytes.window(at: start, minimum: RecordBatchHeader.byteCount)),
       header.baseOffset == offset, try DamagedBatch(at: start, in: &bytes)?.verifiedBytes(in: &bytes) == nil
@@ -77,7 +81,8 @@ extension SegmentDirectory {
 extension FileSystem {
   /// The path itself, or the path with a number if that name is taken.
   func unusedPath(_ path: FilePath) throws(FileError) -> FilePath {
-    var (candidate, number) = (path, 1)
+    var candidate = path
+    var number = 1
     while try exists(candidate) {
       number += 1
       candidate = path.parent / "\(path.name).\(number)"

@@ -183,7 +183,8 @@ struct TransactionReplay {
   /// - Parameter next: the producer's next batch, if it has one.
   private mutating func resolve(_ transaction: OpenTransaction, before next: RecordBatch?) {
     guard let gapsEnd = transaction.gaps.last?.upperBound else { return }
-    let (producer, last) = (transaction.last.producerID, transaction.last.lastOffset)
+    let producer = transaction.last.producerID
+    let last = transaction.last.lastOffset
     if let marker = corrected[producer],
       transaction.gaps.contains(where: { $0.contains(marker.header.baseOffset) }),
       end(transaction, Self.isAbort(marker) ? .abort : .commit, at: marker.header.baseOffset)

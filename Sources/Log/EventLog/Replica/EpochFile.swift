@@ -66,7 +66,9 @@ final class EpochFile: Sendable {
   private var path: FilePath { log / LogEpochs.fileName }
 
   init(in log: FilePath, files: any FileSystem, replica: ReplicaState? = nil) {
-    (self.log, self.files, self.replica) = (log, files, replica)
+    self.log = log
+    self.files = files
+    self.replica = replica
   }
 
   func load(logger: Logger) throws(FileError) {

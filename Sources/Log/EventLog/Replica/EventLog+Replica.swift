@@ -285,8 +285,12 @@ extension EventLog {
     let (name, entry): (TopicName, TopicEntry?)
     switch change {
     case .consumerSet, .consumerDeleted: return state.withLock { $0.catalogue.apply(change, at: offset) }
-    case .topicDeleted(let deleted, _): (name, entry) = (deleted, nil)
-    case .topicSet(let set): (name, entry) = (set.name, set)
+    case .topicDeleted(let deleted, _):
+      name = deleted
+      entry = nil
+    case .topicSet(let set):
+      name = set.name
+      entry = set
     }
     await replicaState.preparing.lock()
     defer { replicaState.preparing.unlock() }

@@ -19,8 +19,12 @@ public struct ReplicaProgress: Hashable, Sendable {
     first: Int64 = 0, end: Int64, highWatermark: Int64, deletedBefore: Int64 = 0, purgedEnd: Int64 = 0,
     epochs: LeaderEpochCheckpoint
   ) {
-    (self.first, self.end, self.highWatermark) = (first, end, highWatermark)
-    (self.deletedBefore, self.purgedEnd, self.epochs) = (deletedBefore, purgedEnd, epochs)
+    self.first = first
+    self.end = end
+    self.highWatermark = highWatermark
+    self.deletedBefore = deletedBefore
+    self.purgedEnd = purgedEnd
+    self.epochs = epochs
   }
 
   /// The epoch of the last record.
@@ -82,7 +86,9 @@ final class UncommittedWrite: Sendable {
     // Only the writer thread adds to the total.
     let free = Self.bytesMaximum - replica.uncommittedBytes.withLock { $0 }
     guard batches.count <= min(free, Self.writeBytesMaximum) else { return nil }
-    (self.offsets, self.batches, total) = (offsets, ByteBuffer(copying: batches), replica.uncommittedBytes)
+    self.offsets = offsets
+    self.batches = ByteBuffer(copying: batches)
+    total = replica.uncommittedBytes
     total.withLock { $0 += batches.count }
   }
 
@@ -109,11 +115,16 @@ extension Partition {
   /// Stores the leader's batches in several partitions of a log with one sync, and returns the ends of the
   /// partitions.
   public static func append(_ updates: [(Partition, PartitionUpdate)]) async throws(LogError) -> [Int64] {
-    var (operations, ends, shortage) = ([(Partition, ReplicaOperation)](), [Int64](), LogError?.none)
+    var operations = [(Partition, ReplicaOperation)]()
+    var ends = [Int64]()
+    var shortage = LogError?.none
     for (partition, var update) in updates {
       if !update.batches.isEmpty, let error = partition.shortage(isCopy: true) {
         // The deletion of records still takes effect, since it frees space.
-        (update.batches, update.segmentBase, update.epochs, update.gaps) = (ByteBuffer(), nil, nil, nil)
+        update.batches = ByteBuffer()
+        update.segmentBase = nil
+        update.epochs = nil
+        update.gaps = nil
         shortage = error
       }
       let (headers, end) = try partition.validate(update)
@@ -128,7 +139,8 @@ extension Partition {
   private func validate(_ update: PartitionUpdate) throws(LogError) -> (
     headers: ContiguousArray<RecordBatchHeader>, end: Int64
   ) {
-    var (rest, headers) = (update.batches, ContiguousArray<RecordBatchHeader>())
+    var rest = update.batches
+    var headers = ContiguousArray<RecordBatchHeader>()
     while !rest.isEmpty {
       do throws(RecordError) {
         let length = try RecordBatchHeader(parsing: rest.readable).totalBytes
@@ -241,7 +253,9 @@ extension Partition {
 public final class FollowerCursor {
   static let options: BatchReader.Options = {
     var options = BatchReader.Options()
-    (options.isolation, options.controlBatches, options.blockBytes) = (.written, true, 1 << 20)
+    options.isolation = .written
+    options.controlBatches = true
+    options.blockBytes = 1 << 20
     // Waiting for healing would hold up the other partitions of the follower's stream.
     options.waitsForHealing = false
     return options
@@ -289,7 +303,8 @@ public final class FollowerCursor {
         partition.id, requested: LogOffset(from), first: LogOffset(progress.purgedEnd),
         end: LogOffset(progress.end))
     }
-    (update.highWatermark, update.deletedBefore) = (progress.highWatermark, progress.deletedBefore)
+    update.highWatermark = progress.highWatermark
+    update.deletedBefore = progress.deletedBefore
     // The epochs come before their records, so that a follower stores the epochs of all partitions at once.
     if exchange(&sentEpochs, with: progress.epochs) != progress.epochs { update.epochs = progress.epochs }
     if position == from && sent == (update.highWatermark, update.deletedBefore) && update.epochs == nil {
@@ -310,7 +325,8 @@ public final class FollowerCursor {
     if writes.count > 1 { update.batches.reserve(writes.dropFirst().reduce(0) { $0 + $1.batches.count }) }
     for write in writes.dropFirst() { update.batches.append(write.batches) }
     if partition.table.segment(of: position)?.base == position { update.segmentBase = position }
-    (subscription, position) = (nil, last.offsets.upperBound)
+    subscription = nil
+    position = last.offsets.upperBound
     return true
   }
 
@@ -333,7 +349,8 @@ public final class FollowerCursor {
         partition.id, requested: LogOffset(position), first: LogOffset(first), end: reader.nextOffset)
     }
     if let base = partition.table.segment(of: start)?.base, base >= position { update.segmentBase = base }
-    (subscription, position) = (reader, reader.nextOffset.value)
+    subscription = reader
+    position = reader.nextOffset.value
   }
 
   private func gaps() async throws(LogError) -> KnownGaps? {

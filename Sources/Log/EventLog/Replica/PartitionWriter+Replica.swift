@@ -23,7 +23,8 @@ extension PartitionWriter {
   /// waits for the followers; the next commit wakes the writer.
   func takeUnlessRollWaits() throws(FileError) -> AppendQueue.PendingBatch? {
     while let segment {
-      let (bytes, base) = (segment.bytes, segment.base)
+      let bytes = segment.bytes
+      let base = segment.base
       let pending = queue.withLock { queue -> AppendQueue.PendingBatch? in
         let fits = canHold(bytes: queue.arena.usedBytes, upTo: queue.nextOffset, after: bytes, base: base)
         return fits || queue.arena.isEmpty ? queue.take(&spare) : nil
@@ -110,7 +111,8 @@ extension PartitionWriter {
   }
 
   private func replaceFiles(cutAt: Int64?, committed: Int64) throws(FileError) {
-    (segment, durableEndFile) = (nil, nil)
+    segment = nil
+    durableEndFile = nil
     do throws(LogError) {
       try recover(cutAt: cutAt, committed: committed)
     } catch .file(let cause) {

@@ -31,7 +31,10 @@ public struct ReplicaRecord: Hashable, Sendable {
   public init(adopting log: FilePath, cluster: UUID, generation: UUID, files: any FileSystem) throws(LogError)
   {
     var random = SystemRandomNumberGenerator()
-    (self.cluster, self.generation, replica, epoch) = (cluster, generation, UUID(version4: &random), 0)
+    self.cluster = cluster
+    self.generation = generation
+    replica = UUID(version4: &random)
+    epoch = 0
     applied = 0
     let entries = try LogError.wrapFileErrors { () throws(FileError) in
       try files.exists(log) ? files.list(log) : []
@@ -59,9 +62,11 @@ public struct ReplicaRecord: Hashable, Sendable {
   }
 
   private init(cluster: UUID, generation: UUID, replica: UUID, epoch: Int32) {
-    (self.cluster, self.generation, self.replica, self.epoch, applied) = (
-      cluster, generation, replica, epoch, 0
-    )
+    self.cluster = cluster
+    self.generation = generation
+    self.replica = replica
+    self.epoch = epoch
+    applied = 0
   }
 
   /// Reads the file `replica`; nil if the log is not part of a cluster.
@@ -89,7 +94,8 @@ public struct ReplicaRecord: Hashable, Sendable {
 
   /// Stores the record with a new id, before a change by which the log may lose records.
   func renew(in log: FilePath, files: any FileSystem) throws(LogError) {
-    var (renewed, random) = (self, SystemRandomNumberGenerator())
+    var renewed = self
+    var random = SystemRandomNumberGenerator()
     renewed.replica = UUID(version4: &random)
     try renewed.store(in: log, files: files)
   }
@@ -123,8 +129,12 @@ public struct ReplicaRecord: Hashable, Sendable {
       let applied: Int64 = TextLines.number(values[4][...]),
       let revision: Int64 = TextLines.number(values[5][...])
     else { return nil }
-    (self.cluster, self.generation, self.replica) = (cluster, generation, replica)
-    (self.epoch, self.applied, epochsRevision) = (epoch, applied, revision)
+    self.cluster = cluster
+    self.generation = generation
+    self.replica = replica
+    self.epoch = epoch
+    self.applied = applied
+    epochsRevision = revision
     for words in lines.dropFirst(6) {
       guard words.count == 5, let name = try? ConsumerName(words[1]),
         let partition = PartitionID(directoryName: words[2]),

@@ -11,7 +11,8 @@ public struct SpaceShortage: Sendable {
   ///   - exempt: the topics that still take records.
   ///   - refusesCopies: true if the leader's batches are refused too.
   public init(exempt: ReservedNames, refusesCopies: Bool) {
-    (self.exempt, self.refusesCopies) = (exempt, refusesCopies)
+    self.exempt = exempt
+    self.refusesCopies = refusesCopies
   }
 }
 

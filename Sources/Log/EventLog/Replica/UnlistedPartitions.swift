@@ -55,7 +55,8 @@ extension EventLogOpener {
 
   /// Replays the applied part of the topic list, as far as that part can be read. The rest is applied again once the list has healed.
   func replay(_ list: Partition, of replica: ReplicaState) throws(LogError) -> EventLogCatalogue {
-    var (catalogue, applied) = (EventLogCatalogue(), replica.record.withLock { $0.applied })
+    var catalogue = EventLogCatalogue()
+    var applied = replica.record.withLock { $0.applied }
     var reader = try list.reader(from: .beginning)
     do throws(LogError) { try catalogue.replay(&reader, before: applied) } catch {
       guard error.isDamage, !isOnlyCopy else { throw error }

@@ -180,7 +180,8 @@ struct BatchFilter {
         if let latest = keys.latest(of: key), latest > record.offset {
           stays = false
         } else if record.value == nil && record.offset < min(end, erasedEnd) {
-          (stays, purgedEnd) = (false, record.offset + 1)
+          stays = false
+          purgedEnd = record.offset + 1
         } else if record.value == nil && isPastHorizon && record.offset < end {
           stays = record.offset >= lowestPosition
           if stays { heldBack += 1 } else { purgedEnd = record.offset + 1 }

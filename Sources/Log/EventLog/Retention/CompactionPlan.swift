@@ -105,7 +105,8 @@ struct CompactionDeadline {
     // the records that are old enough by then.
     let period = maximum - settings.compactionLag - interval * 2
     if let periodStart, now.since(periodStart) < period { return false }
-    (periodStart, self.end) = (now, end)
+    periodStart = now
+    self.end = end
     return true
   }
 

@@ -98,12 +98,16 @@ extension EventLog {
     RetentionReport.Part, LogError
   >? {
     var settings = partition.settings
-    if !expires { (settings.retentionAge, settings.retentionBytes) = (nil, nil) }
+    if !expires {
+      settings.retentionAge = nil
+      settings.retentionBytes = nil
+    }
     if isComplete(partition) {
       // Only a limit of history may delete the records of a complete topic. A command with `--log` may have
       // stored a retention limit for the topic.
       if partition.extent().first == .zero { return nil }
-      (settings.retentionAge, settings.retentionBytes) = (nil, nil)
+      settings.retentionAge = nil
+      settings.retentionBytes = nil
     }
     // A new segment takes many syncs, so a journal that is being written keeps its segment until the segment
     // is full or old.

@@ -83,7 +83,9 @@ struct PartitionCompaction {
     switch erasure.selection {
     case .outdated:
       var pass = self
-      (pass.settings.compactionLag, pass.isRequested, pass.replicaLimit) = (.zero, true, end)
+      pass.settings.compactionLag = .zero
+      pass.isRequested = true
+      pass.replicaLimit = end
       guard try pass.run(&history, erasedEnd: erasure.end)?.isPartial == false else { return false }
     case .records(let isErased):
       var filter = BatchFilter(erasing: isErased)

@@ -66,7 +66,8 @@ struct PartitionRetention {
 
   /// The segments before the log start, which only a request to delete records leaves.
   private func unreadableSegments() -> [SegmentInfo] {
-    let (segments, first) = (table.segments, table.extent(.durable).first.value)
+    let segments = table.segments
+    let first = table.extent(.durable).first.value
     return zip(segments, segments.dropFirst()).prefix { $1.base <= first }.map { $0.0 }
   }
 

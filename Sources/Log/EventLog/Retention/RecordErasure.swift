@@ -26,7 +26,10 @@ public struct RecordErasure: Sendable {
   ///   - mark: the partition's `erasureMark` afterwards.
   ///   - previousMark: the mark that the partition must still have, because the selection leaves out the earlier erasures.
   public init(_ selection: Selection, before end: Int64, mark: Int64, previousMark: Int64?) {
-    (self.selection, self.end, self.mark, self.previousMark) = (selection, end, mark, previousMark)
+    self.selection = selection
+    self.end = end
+    self.mark = mark
+    self.previousMark = previousMark
   }
 }
 

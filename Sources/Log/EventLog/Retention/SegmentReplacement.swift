@@ -68,7 +68,8 @@ struct SegmentReplacement {
   }
 
   private func commit(_ directory: SegmentDirectory) throws(FileError) {
-    let (cleaned, swap) = (directory.cleaned(range.lowerBound), directory.swap(range.lowerBound))
+    let cleaned = directory.cleaned(range.lowerBound)
+    let swap = directory.swap(range.lowerBound)
     if try !directory.files.exists(cleaned) { try directory.files.rename(swap, to: cleaned) }
     try directory.files.renameDurably(cleaned, to: swap)
   }
@@ -90,7 +91,8 @@ struct SegmentReplacement {
 
   private func install(_ table: SegmentTable) throws(FileError) {
     let directory = table.directory
-    let (swap, log) = (directory.swap(range.lowerBound), directory.log(range.lowerBound))
+    let swap = directory.swap(range.lowerBound)
+    let log = directory.log(range.lowerBound)
     if try !directory.files.exists(swap) { try directory.files.rename(log, to: swap) }
     try directory.files.rename(swap, to: log)
     table.recordInstalled(range.lowerBound)

@@ -75,13 +75,15 @@ extension EventLog {
   /// - Returns: true if the disk has `TopicQuota.marginBytes` to spare before any topic could be refused.
   @discardableResult
   public func enforceQuota(exempt: ReservedNames) throws -> Bool {
-    let (space, old) = (try shared.files.space(at: path), quota)
+    let space = try shared.files.space(at: path)
+    let old = quota
     let free = Int(clamping: space.availableBytes)
     let used = Int(clamping: space.totalBytes) - free
     guard old.refusal != nil || TopicQuota.isInReach(usedBytes: used, freeBytes: free) else {
       return !TopicQuota.isInReach(usedBytes: used, freeBytes: free - TopicQuota.marginBytes)
     }
-    var (sizes, new) = ([TopicName: Int](), old)
+    var sizes = [TopicName: Int]()
+    var new = old
     for partition in partitions { sizes[partition.id.topic, default: 0] += partition.storedBytes }
     new.update(sizes: sizes.filter { !exempt.isSystem($0.key) }, freeBytes: free)
     if new == old { return false }

@@ -238,7 +238,8 @@ struct IndexLookup {
   /// Returns the entry if the batch lengths lead from the previous entry to its position. The headers of
   /// those batches are within one interval, so this takes one small read however large the batches are.
   func confirmed(in segment: File) throws(FileError) -> OffsetIndexEntry? {
-    let (target, prefixBytes) = (Int(entry.position), 12)
+    let target = Int(entry.position)
+    let prefixBytes = 12
     var position = start
     while position < target {
       let blockStart = position
@@ -285,7 +286,8 @@ struct SegmentIndexReader {
   private func header(reaching offset: Int64, from start: Int, in segment: File) throws(FileError)
     -> RecordBatchHeader?
   {
-    var (position, block) = (start, ByteBuffer())
+    var position = start
+    var block = ByteBuffer()
     while true {
       if block.count < RecordBatchHeader.byteCount {
         block.clear()
@@ -339,7 +341,8 @@ struct SegmentIndexReader {
 
   /// Reads the whole segment, and indexes its valid batches, including the batches after invalid data.
   func scan() throws(FileError) -> (index: IndexBuilder, isIntact: Bool) {
-    var (index, isIntact) = (IndexBuilder(base: base), true)
+    var index = IndexBuilder(base: base)
+    var isIntact = true
     let segment = try openSegment()
     var iterator = SegmentIterator(
       segment, fileBytes: try segment.status().bytes,

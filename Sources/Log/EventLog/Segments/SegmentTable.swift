@@ -236,7 +236,9 @@ final class SegmentTable: BatchSource {
   /// The consecutive writes that begin exactly at an offset. Only the first write may exceed the limit.
   func uncommittedWrites(from offset: Int64, bytesMaximum: Int) -> [UncommittedWrite] {
     state.withLock { state in
-      var (found, next, bytes) = ([UncommittedWrite](), offset, 0)
+      var found = [UncommittedWrite]()
+      var next = offset
+      var bytes = 0
       for write in state.uncommitted[state.uncommitted.partitionPoint { $0.offsets.lowerBound < offset }...] {
         bytes += write.batches.count
         guard write.offsets.lowerBound == next, found.isEmpty || bytes <= bytesMaximum else { break }
@@ -300,7 +302,8 @@ final class SegmentTable: BatchSource {
   /// Notes that the partition is about to be reopened, which truncates records that are not durable.
   func recordTruncation() {
     state.withLock { state in
-      (state.writtenEnd, state.uncommitted) = (state.highWatermark, [])
+      state.writtenEnd = state.highWatermark
+      state.uncommitted = []
       state.truncations += 1
       state.recentWrites = RecentWrites()
     }
@@ -324,7 +327,8 @@ final class SegmentTable: BatchSource {
       state.firstOpenTransaction = recovered.firstOpenTransaction
       state.history = recovered.history
       state.aborted = recovered.aborted
-      (state.damage, state.failure) = (recovered.damage, recovered.failure)
+      state.damage = recovered.damage
+      state.failure = recovered.failure
       state.truncations += 1
       state.checkOrder()
       // The last sync may have succeeded although its result was lost.
@@ -356,7 +360,10 @@ final class SegmentTable: BatchSource {
 
   /// Hides the records before `offset`.
   func recordLogStart(_ offset: Int64) {
-    state.withLock { ($0.first, $0.history.deletedBefore) = (max($0.first, offset), offset) }
+    state.withLock {
+      $0.first = max($0.first, offset)
+      $0.history.deletedBefore = offset
+    }
   }
 
   func record(_ epochs: LeaderEpochCheckpoint) { state.withLock { $0.history.epochs = epochs } }
@@ -381,7 +388,8 @@ final class SegmentTable: BatchSource {
   func recordRebuilt(_ base: Int64, bytes: Int) {
     state.withLock { state in
       guard let index = state.segments.firstIndex(where: { $0.base == base }) else { return }
-      (state.recentWrites, state.lastVersion) = (RecentWrites(), state.lastVersion + 1)
+      state.recentWrites = RecentWrites()
+      state.lastVersion = state.lastVersion + 1
       state.segments[index] = SegmentInfo(base: base, bytes: bytes, version: state.lastVersion)
     }
   }
@@ -483,7 +491,8 @@ final class SegmentTable: BatchSource {
   /// Resumes all waiting readers.
   func close() {
     let woken = state.withLock { state in
-      (state.isClosed, state.uncommitted) = (true, [])
+      state.isClosed = true
+      state.uncommitted = []
       defer { state.tails.removeAll() }
       return state.tails.values.map(\.notification)
     }

@@ -37,7 +37,8 @@ final class SegmentWriter {
     self.directory = directory
     self.base = index.base
     self.index = index
-    (self.bytes, durableBytes) = (bytes, bytes)
+    self.bytes = bytes
+    durableBytes = bytes
     self.preallocatedEnd = preallocatedEnd
     self.file = file
   }

@@ -236,7 +236,8 @@ private struct ExportLineMembers {
   private mutating func readHeaders(_ reader: inout JSONReader) throws(JSONError) {
     try reader.beginArray()
     while try reader.nextElement() {
-      var (name, value) = ("", Field())
+      var name = ""
+      var value = Field()
       try reader.beginObject()
       while try reader.nextKey() {
         if reader.textEquals("name") {

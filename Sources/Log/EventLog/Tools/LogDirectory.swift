@@ -41,7 +41,9 @@ public struct LogDirectory: Sendable {
 
   /// The files of a log that this process has open. Topics and consumers are taken from its memory.
   public init(of log: EventLog) {
-    (path, files, self.log) = (log.path, log.shared.files, log)
+    path = log.path
+    files = log.shared.files
+    self.log = log
     remote = log.remote
   }
 
@@ -100,7 +102,8 @@ public struct LogDirectory: Sendable {
     guard let replica = try? ReplicaRecord.read(in: path, files: files) else {
       return try EventLogCatalogue(replaying: metadata.reader(from: .beginning))
     }
-    var (catalogue, reader) = (EventLogCatalogue(), try metadata.reader(from: .beginning))
+    var catalogue = EventLogCatalogue()
+    var reader = try metadata.reader(from: .beginning)
     while let batch = try reader.next() {
       for (offset, change) in try EventLogCatalogue.changes(in: batch) {
         switch change {

@@ -252,7 +252,8 @@ struct PartitionAnalysis {
       }
       report(analysis.path, at: iterator.position)
     }
-    (analysis.misplaced, analysis.uncertain) = (iterator.misplaced, iterator.uncertain)
+    analysis.misplaced = iterator.misplaced
+    analysis.uncertain = iterator.uncertain
     index?.finish()
     analysis.indexIssues = index?.issues ?? []
   }

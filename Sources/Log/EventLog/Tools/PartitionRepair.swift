@@ -92,7 +92,8 @@ public struct PartitionRepair: Sendable {
   private func plan(
     ownsLock: Bool, _ progress: @escaping (WorkProgress) -> Void
   ) throws(LogError) -> RepairPlan {
-    let (directory, log) = (partition.directory, partition.directory.path.parent)
+    let directory = partition.directory
+    let log = partition.directory.path.parent
     try partition.requireNoReset()
     let analysis = try PartitionAnalysis(
       partition,

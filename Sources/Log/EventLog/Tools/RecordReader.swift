@@ -65,7 +65,8 @@ public struct RecordReader: Sendable {
           held = batch
           return nil
         }
-        (held, isCommitted) = (nil, outcome)
+        held = nil
+        isCommitted = outcome
         let base = LogOffset(batch.header.baseOffset)
         do { pending = (try RecordCursor(batch), base) } catch { throw .record(partition, base, error) }
         continue

@@ -164,7 +164,8 @@ struct SegmentIterator {
   private mutating func restoration(
     at position: Int, from lowest: Int64
   ) throws(FileError) -> (batch: RecordBatch, stored: Int64)? {
-    let (headerBytes, offsetBytes) = (RecordBatchHeader.byteCount, MemoryLayout<Int64>.size)
+    let headerBytes = RecordBatchHeader.byteCount
+    let offsetBytes = MemoryLayout<Int64>.size
     func moved(_ batch: ByteBuffer, count: Int, to offset: Int64) -> ByteBuffer {
       var moved = ByteBuffer()
       moved.append(bigEndian: offset)

@@ -124,8 +124,10 @@ extension EventLog {
       let keys = topic.settings.obstaclesToReplay.map(\.key).filter { $0 != "partitions" }
       if keys.isEmpty { continue }
       try await alterTopic(topic.name) { settings in
-        (settings.retentionAge, settings.retentionBytes) = (nil, nil)
-        (settings.cleanup, settings.timestampType) = (.delete, .createTime)
+        settings.retentionAge = nil
+        settings.retentionBytes = nil
+        settings.cleanup = .delete
+        settings.timestampType = .createTime
       }
       shared.logger.warning(
         "stored settings removed from a topic that must keep all events",

@@ -67,7 +67,8 @@ public final class EventLog: Sendable {
     var catalogue: EventLogCatalogue
     var topics: [TopicName: Topic] = [:] {
       didSet {
-        (namesByID, topicsVersion) = (nil, topicsVersion + 1)
+        namesByID = nil
+        topicsVersion = topicsVersion + 1
         notifyTopicWatchers()
       }
     }
@@ -409,7 +410,8 @@ extension EventLog {
       if settings == old.settings { return try self.topic(name) }
       if !acceptsLoss { try await self.requireRebuilds(from: name, with: settings) }
       var entry = old
-      (entry.settings, entry.revision) = (settings, old.revision + 1)
+      entry.settings = settings
+      entry.revision = old.revision + 1
       let topic = try await self.set(entry, keeping: try self.topic(name).partitions)
       if !settings.hasSameCleanup(as: old.settings) { try await self.removeHold(of: name) }
       return topic

@@ -203,7 +203,8 @@ extension EventLog {
     }
     do throws(LogError) {
       // A checkpoint must not wait for a compaction.
-      let (scheduler, checkpoints) = (try start("log-maintenance"), try start("log-checkpoint"))
+      let scheduler = try start("log-maintenance")
+      let checkpoints = try start("log-checkpoint")
       let writeAhead = try WriteAheadLog(
         in: configuration.path, files: files, scheduler: checkpoints, logger: logger)
       let writer = try WriterThread(time: time, openFilesMaximum: half, openFiles: metrics.openFiles)

@@ -239,7 +239,8 @@ extension TopicSettings {
     event.guardedBy = guardedBy ?? ""
     event.kafkaConfigs = kafkaConfigs.sorted { $0.key < $1.key }.map { name, value in
       var config = Varve_Log_V1_KafkaConfig()
-      (config.name, config.value) = (name, value)
+      config.name = name
+      config.value = value
       return config
     }
     return event

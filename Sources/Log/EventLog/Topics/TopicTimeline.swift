@@ -67,7 +67,8 @@ public struct TopicTimeline: Hashable, Sendable {
   }
 
   init(_ event: Varve_Log_V1_TopicTimeline, of topicID: UUID) {
-    (id, beganAt) = (ID(value: event.id) ?? ID(from: topicID), event.beganAtMs)
+    id = ID(value: event.id) ?? ID(from: topicID)
+    beganAt = event.beganAtMs
     ancestors = event.ancestors.compactMap { stored in
       ID(value: stored.id).map { Ancestor(id: $0, ends: stored.ends.map { max(0, $0) }) }
     }
@@ -75,10 +76,12 @@ public struct TopicTimeline: Hashable, Sendable {
 
   var event: Varve_Log_V1_TopicTimeline {
     var event = Varve_Log_V1_TopicTimeline()
-    (event.id, event.beganAtMs) = (id.value, beganAt)
+    event.id = id.value
+    event.beganAtMs = beganAt
     event.ancestors = ancestors.map { ancestor in
       var stored = Varve_Log_V1_TopicAncestor()
-      (stored.id, stored.ends) = (ancestor.id.value, ancestor.ends)
+      stored.id = ancestor.id.value
+      stored.ends = ancestor.ends
       return stored
     }
     return event
@@ -92,7 +95,10 @@ public struct TopicTimelineMarks: Sendable {
   private let log: FilePath
   private let files: any FileSystem
 
-  public init(in log: FilePath, files: any FileSystem) { (self.log, self.files) = (log, files) }
+  public init(in log: FilePath, files: any FileSystem) {
+    self.log = log
+    self.files = files
+  }
 
   /// Marks a topic for a new timeline. Call this before the loss takes effect, so that a crash cannot hide
   /// the loss.

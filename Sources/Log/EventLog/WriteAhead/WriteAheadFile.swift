@@ -28,7 +28,8 @@ public struct WriteAheadEntry: Equatable {
   func encode(
     into bytes: inout ByteBuffer, fileID: UInt64, appendContent: (inout ByteBuffer) throws(FileError) -> Void
   ) throws(FileError) {
-    let (start, name) = (bytes.count, segment.partition.directoryName)
+    let start = bytes.count
+    let name = segment.partition.directoryName
     bytes.append(bigEndian: fileID)
     for number in [0, range.count, syncedBytes] { bytes.append(bigEndian: UInt32(number)) }
     segment.topicID.append(to: &bytes)
@@ -47,10 +48,14 @@ public struct WriteAheadEntry: Equatable {
     guard bytes.count >= headerBytes, let start = bytes.baseAddress, start.bigEndian(at: 0) == fileID else {
       return nil
     }
-    let (count, synced): (UInt32, UInt32) = (start.bigEndian(at: 12), start.bigEndian(at: 16))
-    let (base, position): (Int64, Int64) = (start.bigEndian(at: 36), start.bigEndian(at: 44))
-    let (highWatermark, nameBytes): (Int64, UInt16) = (start.bigEndian(at: 52), start.bigEndian(at: 60))
-    let (nameEnd, offsets) = (headerBytes + Int(nameBytes), 0...LogOffset.maximum.value)
+    let count: UInt32 = start.bigEndian(at: 12)
+    let synced: UInt32 = start.bigEndian(at: 16)
+    let base: Int64 = start.bigEndian(at: 36)
+    let position: Int64 = start.bigEndian(at: 44)
+    let highWatermark: Int64 = start.bigEndian(at: 52)
+    let nameBytes: UInt16 = start.bigEndian(at: 60)
+    let nameEnd = headerBytes + Int(nameBytes)
+    let offsets = 0...LogOffset.maximum.value
     guard case let length = nameEnd + Int(count), length <= bytes.count,
       CRC32C.checksum(of: UnsafeRawBufferPointer(rebasing: bytes[12..<length])) == start.bigEndian(at: 8),
       offsets.contains(base), offsets.contains(highWatermark), 0...Int64(UInt32.max) ~= position,
@@ -123,11 +128,14 @@ struct WriteAheadWriter {
   private(set) var syncedBytes = 0
   private let file: File
   private let files: any FileSystem
-  private var (writtenBytes, fileBytes) = (0, 0)
+  private var writtenBytes = 0
+  private var fileBytes = 0
   private var block = ByteBuffer()
 
   init(creating name: WriteAheadFile, _ files: any FileSystem) throws(FileError) {
-    (self.name, self.files, file) = (name, files, try files.open(name.path, [.write, .create, .exclusive]))
+    self.name = name
+    self.files = files
+    file = try files.open(name.path, [.write, .create, .exclusive])
     try files.syncDirectory(name.log)
   }
 
@@ -187,14 +195,17 @@ struct WriteAheadReader {
   var segments: some Collection<SegmentID> { pieces.keys }
 
   init(_ name: WriteAheadFile, _ files: any FileSystem) throws(FileError) {
-    (file, directories) = (try files.open(name.path, .read), TopicDirectories(path: name.log, files: files))
+    file = try files.open(name.path, .read)
+    directories = TopicDirectories(path: name.log, files: files)
     var reader = SegmentFileReader(file, count: try file.status().bytes)
-    var (position, intactEnd) = (0, 0)
+    var position = 0
+    var intactEnd = 0
     while position < reader.count {
       let window: ByteBuffer
       do { window = try reader.window(at: position, minimum: WriteAheadEntry.bytesMaximum) } catch {
         guard error.number == .inputOutput else { throw error }
-        (hasHole, position) = (true, position + SegmentFileReader.blockBytes)
+        hasHole = true
+        position = position + SegmentFileReader.blockBytes
         continue
       }
       if window.isEmpty { break }
@@ -213,7 +224,8 @@ struct WriteAheadReader {
   }
 
   private func open(_ segment: SegmentID, _ options: OpenOptions) throws(FileError) -> Destination {
-    let (directory, files) = (directories.directory(of: segment.partition), directories.files)
+    let directory = directories.directory(of: segment.partition)
+    let files = directories.files
     if try files.exists(directory.reset) { return .obsolete }
     // The file is opened first: if the checks below pass afterwards, no compaction and no new topic can have replaced the file.
     let file = try FileError.nilIfNotFound { () throws(FileError) in

@@ -48,7 +48,10 @@ final class WriteAheadLog: Sendable {
     in path: FilePath, files: any FileSystem, scheduler: MaintenanceScheduler? = nil,
     logger: Logger = .disabled
   ) throws(LogError) {
-    (self.path, self.files, self.scheduler, self.logger) = (path, files, scheduler, logger)
+    self.path = path
+    self.files = files
+    self.scheduler = scheduler
+    self.logger = logger
     try LogError.wrapFileErrors { () throws(FileError) in
       for file in try WriteAheadFile.all(in: path, files) {
         let segments = try file.read(from: files)?.segments.map { ($0, SegmentSyncs?.none) }
@@ -158,7 +161,10 @@ final class WriteAheadLog: Sendable {
         logger.error(
           "checkpoint of the log failed", ["partitions": .int(failures.count), "cause": .error(failure)])
       }
-      state.withLock { ($0.failures, $0.isSuspended) = (failures, false) }
+      state.withLock {
+        $0.failures = failures
+        $0.isSuspended = false
+      }
       return failures
     }
   }

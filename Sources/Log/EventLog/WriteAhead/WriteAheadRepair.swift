@@ -8,7 +8,10 @@ public struct WriteAheadRepair {
   private let log: FilePath
   private let files: any FileSystem
 
-  public init(in log: FilePath, files: any FileSystem) { (self.log, self.files) = (log, files) }
+  public init(in log: FilePath, files: any FileSystem) {
+    self.log = log
+    self.files = files
+  }
 
   private var lockPath: FilePath { log / EventLog.lockName }
 

@@ -23,7 +23,9 @@ package struct Installation: Hashable, Sendable {
   package init(cluster: UUID, phase: Phase, leadership: Leadership, began: Timestamp, sealedKeys: ByteBuffer)
   {
     self.sealedKeys = sealedKeys
-    (self.cluster, self.phase, self.leadership) = (cluster, phase, leadership)
+    self.cluster = cluster
+    self.phase = phase
+    self.leadership = leadership
     self.began = Timestamp(seconds: began.seconds, nanoseconds: 0) ?? began
   }
 }
@@ -80,7 +82,8 @@ enum LeaderRecord: Hashable, Sendable {
     case .announcement(let node, let address):
       let message = address.map { address in
         var message = Varve_KafkaLog_V1_Announcement()
-        (message.host, message.port) = (address.host, UInt32(address.port))
+        message.host = address.host
+        message.port = UInt32(address.port)
         return message
       }
       return try record(Self.announcementPrefix + node.description, message)
@@ -144,8 +147,10 @@ extension Installation {
   fileprivate func message() throws -> Varve_KafkaLog_V1_Installation {
     var message = Varve_KafkaLog_V1_Installation()
     message.phase = phase == .open ? .open : phase == .importing ? .importing : .closed
-    (message.cluster, message.leadership) = (cluster.field, try leadership.encoded())
-    (message.began, message.sealedKeys) = (began.seconds, sealedKeys)
+    message.cluster = cluster.field
+    message.leadership = try leadership.encoded()
+    message.began = began.seconds
+    message.sealedKeys = sealedKeys
     return message
   }
 }
@@ -170,12 +175,21 @@ extension PartitionBounds {
 
   fileprivate var message: Varve_KafkaLog_V1_Bounds {
     var message = Varve_KafkaLog_V1_Bounds()
-    (message.topicID, message.first, message.end, message.epoch) = (topicID.field, first, end, epoch)
-    (message.kafkaFirst, message.kafkaEnd, message.deletedBefore) = (kafkaFirst, kafkaEnd, deletedBefore)
-    (message.sparseEnd, message.purgedEnd) = (sparseEnd, purgedEnd)
-    (message.endsInGap, message.producersEnd) = (endsInGap, producersEnd)
-    (message.omitted, message.timestampExcess) = (omitted, totals.excess)
-    (message.totalBytes, message.latestTimestamp) = (totals.bytes, totals.latest)
+    message.topicID = topicID.field
+    message.first = first
+    message.end = end
+    message.epoch = epoch
+    message.kafkaFirst = kafkaFirst
+    message.kafkaEnd = kafkaEnd
+    message.deletedBefore = deletedBefore
+    message.sparseEnd = sparseEnd
+    message.purgedEnd = purgedEnd
+    message.endsInGap = endsInGap
+    message.producersEnd = producersEnd
+    message.omitted = omitted
+    message.timestampExcess = totals.excess
+    message.totalBytes = totals.bytes
+    message.latestTimestamp = totals.latest
     message.partCounts = partCounts
     return message
   }

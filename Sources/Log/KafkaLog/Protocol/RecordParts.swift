@@ -38,15 +38,15 @@ struct RecordSplitter {
 
     var content = fits ? ByteBuffer() : Self.content(of: record)
     let count = (content.count + partBytes - 1) / partBytes
-    var (name, replaced) = (stamp.standInKey, 0)
+    var name = stamp.standInKey
+    var replaced = 0
     if let key = record.key {
       let digest = SHA256.hash(key)
       let group = digest.withUnsafeBytes { Int($0[0]) }
       if bounds.partCounts.isEmpty { bounds.partCounts = Array(repeating: 0, count: Self.keyGroups) }
       bounds.partCounts[group] = max(bounds.partCounts[group], UInt32(count))
-      (name, replaced) = (
-        "varve/\(stamp.topicID)/\(digest)", bounds.isCompacted ? Int(bounds.partCounts[group]) : 0
-      )
+      name = "varve/\(stamp.topicID)/\(digest)"
+      replaced = bounds.isCompacted ? Int(bounds.partCounts[group]) : 0
     }
     func part(_ number: Int, key: ByteBuffer, value: ByteBuffer?) -> Record {
       var stamp = stamp

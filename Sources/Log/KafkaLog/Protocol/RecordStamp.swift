@@ -55,7 +55,8 @@ struct RecordStamp: Hashable, Sendable {
   ///
   /// - Parameter needsKey: true if Kafka compacts the topic. It then refuses a record without a key, which the log may have.
   func stamping(_ record: Record, adding attributes: [RecordHeader] = [], needsKey: Bool) -> Record {
-    var (stamp, record) = (self, record)
+    var stamp = self
+    var record = record
     // librdkafka ends the name of a header at a zero byte.
     if record.headers.count > Self.headersMaximum
       || record.headers.contains(where: { $0.key.utf8.contains(0) })
@@ -66,7 +67,8 @@ struct RecordStamp: Hashable, Sendable {
       record.headers += attributes
     }
     if needsKey && record.key == nil {
-      (stamp.hasStandInKey, record.key) = (true, ByteBuffer(standInKey))
+      stamp.hasStandInKey = true
+      record.key = ByteBuffer(standInKey)
     }
     record.headers.append(stamp.header)
     return record

@@ -21,7 +21,10 @@ struct KafkaElection {
   private var isSuccessor = false
 
   init(own: PeerID, timeout: Duration, now: MonotonicInstant) {
-    (self.own, self.timeout, silentSince, notBefore) = (own, timeout, now, now)
+    self.own = own
+    self.timeout = timeout
+    silentSince = now
+    notBefore = now
   }
 
   /// Records that the leader has responded to a poll. While Kafka is slow, this keeps the leader in place
@@ -30,11 +33,14 @@ struct KafkaElection {
 
   /// Records that a transaction was committed. This also counts for a leader that this node cannot reach.
   mutating func noteHeartbeat(successor: PeerID?, now: MonotonicInstant) {
-    (silentSince, isSuccessor) = (now, successor == own)
+    silentSince = now
+    isSuccessor = successor == own
   }
 
   mutating func noteFailure(now: MonotonicInstant) {
-    (silentSince, notBefore, isSuccessor) = (now, now.advanced(by: .seconds(1)), false)
+    silentSince = now
+    notBefore = now.advanced(by: .seconds(1))
+    isSuccessor = false
   }
 
   func isDue(_ known: Leadership, connected: Set<PeerID>, now: MonotonicInstant) -> Bool {

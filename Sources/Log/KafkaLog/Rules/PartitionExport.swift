@@ -12,7 +12,8 @@ struct PartitionExport {
   private let events: CloudEventSource
 
   init(_ bounds: PartitionBounds, of partition: PartitionID) {
-    (self.bounds, events) = (bounds, CloudEventSource(partition, topicID: bounds.topicID))
+    self.bounds = bounds
+    events = CloudEventSource(partition, topicID: bounds.topicID)
   }
 
   /// - Parameters:
@@ -22,13 +23,15 @@ struct PartitionExport {
   mutating func add(_ batch: RecordBatch, epoch: Int32, startsSegment: Bool, isHidden: Bool, now: Int64)
     throws(RecordError)
   {
-    let (header, from) = (batch.header, bounds.end)
+    let header = batch.header
+    let from = bounds.end
     // A request to delete records may have put the first offset in the middle of a batch.
     let stored = isHidden ? [] : try batch.records().filter { $0.offset >= from }
     let isIntact = !header.lacksRecords(from: header.baseOffset)
     // A repair puts a batch without records at a lost end.
     if header.baseOffset > from || header.recordCount == 0 && !isIntact {
-      (bounds.endsInGap, bounds.omitted) = (bounds.endsInGap || !bounds.isCompacted, 0)
+      bounds.endsInGap = bounds.endsInGap || !bounds.isCompacted
+      bounds.omitted = 0
     }
     bounds.end = max(from, header.baseOffset)
     if Int64(stored.count) != header.nextOffset - from {
@@ -45,7 +48,8 @@ struct PartitionExport {
         followsGap: exchange(&bounds.endsInGap, with: false))
       skip(to: entry.offset, isIntact: isIntact)
       bounds.end += 1
-      (stamp.totals, stamp.omitted) = (bounds.totals, exchange(&bounds.omitted, with: 0))
+      stamp.totals = bounds.totals
+      stamp.omitted = exchange(&bounds.omitted, with: 0)
       if stamp.endsBatch { stamp.producer = Self.producer(of: header) }
       var record = entry.record
       record.timestamp = entry.timestamp > 0 ? min(entry.timestamp, now) : now

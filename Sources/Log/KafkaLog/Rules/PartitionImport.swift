@@ -106,7 +106,8 @@ struct PartitionImport {
   mutating func takeBatches(before limit: Int64) throws -> [RecordBatch] {
     try exchange(&batches, with: []).map(\.batch).filter { $0.header.baseOffset < limit }.map { batch in
       guard batch.header.nextOffset > limit else { return batch }
-      let (offsets, epoch) = (batch.header.baseOffset..<limit, batch.header.leaderEpoch)
+      let offsets = batch.header.baseOffset..<limit
+      let epoch = batch.header.leaderEpoch
       let records = batch.header.attributes.isControl ? [] : try batch.records().filter { $0.offset < limit }
       let cut =
         records.isEmpty && batch.header.recordCount > 0
@@ -198,9 +199,9 @@ struct PartitionImport {
     let marker = try RecordBatch(
       ending: .commit, producerID: .max, producerEpoch: 0, coordinatorEpoch: 0, timestamp: 0)
     var header = marker.header
-    (header.baseOffset, header.lastOffsetDelta, header.leaderEpoch) = (
-      offsets.lowerBound, Int32(offsets.count - 1), epoch
-    )
+    header.baseOffset = offsets.lowerBound
+    header.lastOffsetDelta = Int32(offsets.count - 1)
+    header.leaderEpoch = epoch
     return marker.replacingHeader(with: header)
   }
 

@@ -40,7 +40,9 @@ struct StampSearch {
   private let isEarly: (Probe) -> Bool
 
   init(_ bounds: PartitionBounds, isEarly: @escaping (Probe) -> Bool) {
-    (place, high, self.isEarly) = ((bounds.kafkaFirst, bounds.first), bounds.kafkaEnd, isEarly)
+    place = (bounds.kafkaFirst, bounds.first)
+    high = bounds.kafkaEnd
+    self.isEarly = isEarly
   }
 
   /// The Kafka offset to probe; nil when `place` is found.

@@ -77,7 +77,8 @@ extension PartitionKey {
 
   var message: Varve_Replication_V1_PartitionKey {
     var message = Varve_Replication_V1_PartitionKey()
-    (message.topicID, message.index) = (topic.field, UInt32(index))
+    message.topicID = topic.field
+    message.index = UInt32(index)
     return message
   }
 }
@@ -91,7 +92,8 @@ extension [PartitionKey: Int64] {
   var positions: [Varve_Replication_V1_Position] {
     map { partition, offset in
       var position = Varve_Replication_V1_Position()
-      (position.partition, position.offset) = (partition.message, offset)
+      position.partition = partition.message
+      position.offset = offset
       return position
     }
   }
@@ -100,13 +102,20 @@ extension [PartitionKey: Int64] {
 extension FollowMessage {
   init(_ record: ReplicaRecord, _ partitions: [PartitionKey: Partition]) {
     self.init()
-    (cluster, generation, replica) = (record.cluster.field, record.generation.field, record.replica.field)
+    cluster = record.cluster.field
+    generation = record.generation.field
+    replica = record.replica.field
     epoch = record.epoch
     self.partitions = partitions.map { key, partition in
-      var (message, state) = (Varve_Replication_V1_FollowerPartition(), FollowerPartition(partition.progress))
-      (message.partition, message.end, message.lastEpoch) = (key.message, state.end, state.lastEpoch)
-      (message.highWatermark, message.purgedEnd) = (state.highWatermark, state.purgedEnd)
-      (message.deletedBefore, message.epochs) = (state.deletedBefore, state.epochs.message)
+      var message = Varve_Replication_V1_FollowerPartition()
+      var state = FollowerPartition(partition.progress)
+      message.partition = key.message
+      message.end = state.end
+      message.lastEpoch = state.lastEpoch
+      message.highWatermark = state.highWatermark
+      message.purgedEnd = state.purgedEnd
+      message.deletedBefore = state.deletedBefore
+      message.epochs = state.epochs.message
       message.isStopped = partition.status != .open
       return message
     }
@@ -120,7 +129,8 @@ extension FollowMessage {
         highWatermark: try offset(min(message.highWatermark, message.end)),
         purgedEnd: try offset(message.purgedEnd))
       state.deletedBefore = try offset(min(message.deletedBefore, state.highWatermark))
-      (state.epochs, state.isStopped) = (try LeaderEpochCheckpoint(message.epochs), message.isStopped)
+      state.epochs = try LeaderEpochCheckpoint(message.epochs)
+      state.isStopped = message.isStopped
       states[try PartitionKey(message.partition)] = state
     }
     return states
@@ -137,7 +147,8 @@ extension LeaderEpochCheckpoint {
 
   var message: Varve_Replication_V1_Epochs {
     var message = Varve_Replication_V1_Epochs()
-    (message.epochs, message.offsets) = (entries.map(\.epoch), entries.map(\.startOffset))
+    message.epochs = entries.map(\.epoch)
+    message.offsets = entries.map(\.startOffset)
     return message
   }
 }
@@ -151,10 +162,12 @@ public struct AppendPart: Sendable {
   /// The end of the follower's partition after this part; nil if the end does not change.
   func end() throws -> Int64? {
     try update.batches.withReadableBytes { bytes in
-      var (end, position) = (update.segmentBase ?? reset?.start, 0)
+      var end = update.segmentBase ?? reset?.start
+      var position = 0
       while position < bytes.count {
         let header = try RecordBatchHeader(parsing: UnsafeRawBufferPointer(rebasing: bytes[position...]))
-        (end, position) = (try offset(header.nextOffset), position + header.totalBytes)
+        end = try offset(header.nextOffset)
+        position = position + header.totalBytes
       }
       return end
     }
@@ -172,9 +185,8 @@ public struct AppendPart: Sendable {
     update.batches = message.batches
     if message.hasSegmentBase { update.segmentBase = try offset(message.segmentBase) }
     if message.hasEpochs { update.epochs = try LeaderEpochCheckpoint(message.epochs) }
-    (update.highWatermark, update.deletedBefore) = (
-      try offset(message.highWatermark), try offset(message.deletedBefore)
-    )
+    update.highWatermark = try offset(message.highWatermark)
+    update.deletedBefore = try offset(message.deletedBefore)
     _ = try end()
     if message.gaps.isEmpty { return }
     let bounds = try message.gaps.map { LogOffset(try offset($0)) }
@@ -188,13 +200,16 @@ public struct AppendPart: Sendable {
 
   var message: Varve_Replication_V1_PartitionUpdate {
     var message = Varve_Replication_V1_PartitionUpdate()
-    (message.partition, message.batches) = (partition.message, update.batches)
-    (message.highWatermark, message.deletedBefore) = (update.highWatermark, update.deletedBefore)
+    message.partition = partition.message
+    message.batches = update.batches
+    message.highWatermark = update.highWatermark
+    message.deletedBefore = update.deletedBefore
     if let base = update.segmentBase { message.segmentBase = base }
     if let epochs = update.epochs { message.epochs = epochs.message }
     message.gaps = update.gaps?.ranges.flatMap { [$0.lowerBound.value, $0.upperBound.value] } ?? []
     if let reset {
-      (message.reset.start, message.reset.purgedEnd) = (reset.start, reset.purgedEnd)
+      message.reset.start = reset.start
+      message.reset.purgedEnd = reset.purgedEnd
       message.reset.epochs = reset.epochs.message
     }
     return message
@@ -204,9 +219,10 @@ public struct AppendPart: Sendable {
 extension FetchMessage {
   init(_ range: Range<Int64>, of key: PartitionKey, generation: UUID) {
     self.init()
-    (self.generation, partition, start, end) = (
-      generation.field, key.message, range.lowerBound, range.upperBound
-    )
+    self.generation = generation.field
+    partition = key.message
+    start = range.lowerBound
+    end = range.upperBound
   }
 
   public func range() throws -> Range<Int64> { try offset(start)..<offset(max(start, end)) }
@@ -220,17 +236,24 @@ extension PartitionCopy {
         first: try offset(min(message.first, message.end)), end: try offset(message.end),
         highWatermark: update.highWatermark,
         purgedEnd: try offset(message.purgedEnd), epochs: update.epochs ?? LeaderEpochCheckpoint()))
-    (batches, segmentBase, gaps) = (update.batches, update.segmentBase, update.gaps ?? KnownGaps.none)
+    batches = update.batches
+    segmentBase = update.segmentBase
+    gaps = update.gaps ?? KnownGaps.none
   }
 
   var message: CopyMessage {
     // The partition's key is a placeholder, because the receiver knows which partition it has requested.
-    var (part, message) = (AppendPart(.topicList), CopyMessage())
-    (part.update.batches, part.update.segmentBase, part.update.gaps) = (batches, segmentBase, gaps)
-    (part.update.epochs, part.update.highWatermark) = (progress.epochs, progress.highWatermark)
-    (message.update, message.first, message.end, message.purgedEnd) = (
-      part.message, progress.first, progress.end, progress.purgedEnd
-    )
+    var part = AppendPart(.topicList)
+    var message = CopyMessage()
+    part.update.batches = batches
+    part.update.segmentBase = segmentBase
+    part.update.gaps = gaps
+    part.update.epochs = progress.epochs
+    part.update.highWatermark = progress.highWatermark
+    message.update = part.message
+    message.first = progress.first
+    message.end = progress.end
+    message.purgedEnd = progress.purgedEnd
     return message
   }
 }
@@ -286,7 +309,8 @@ extension Leadership {
     self.init(
       founder: try member(message.leader), generation: try UUID(field: message.generation),
       epoch: message.epoch, roster: roster)
-    (version, inSync) = (message.version, try message.inSync.map(member))
+    version = message.version
+    inSync = try message.inSync.map(member)
     unknownFields.storage = message.unknownFields
     guard Self.epochs.contains(epoch), version < 1 << 63, inSync.contains(leader), !roster.nodes.isEmpty,
       try encoded().count <= Self.bytesMaximum
@@ -299,22 +323,31 @@ extension Leadership {
   var message: Varve_Replication_V1_Leadership {
     func member(_ member: Member) -> Varve_Replication_V1_Member {
       var message = Varve_Replication_V1_Member()
-      (message.replica, message.node) = (member.replica.field, member.node.description)
+      message.replica = member.replica.field
+      message.node = member.node.description
       return message
     }
     var message = Varve_Replication_V1_Leadership()
     message.unknownFields = unknownFields.storage
-    (message.version, message.generation, message.epoch) = (version, generation.field, epoch)
-    (message.leader, message.inSync, message.name) = (member(leader), inSync.map(member), roster.name)
+    message.version = version
+    message.generation = generation.field
+    message.epoch = epoch
+    message.leader = member(leader)
+    message.inSync = inSync.map(member)
+    message.name = roster.name
     message.nodes = roster.nodes.map { node in
       var message = Varve_Replication_V1_Node()
-      (message.id, message.name, message.witness) = (node.id.description, node.name, node.isWitness)
-      (message.host, message.port) = (node.address.host, UInt32(node.address.port))
+      message.id = node.id.description
+      message.name = node.name
+      message.witness = node.isWitness
+      message.host = node.address.host
+      message.port = UInt32(node.address.port)
       return message
     }
     message.invitations = roster.invitations.map { invitation in
       var message = Varve_Replication_V1_Invitation()
-      (message.key, message.expires) = (invitation.key.description, invitation.expires.seconds)
+      message.key = invitation.key.description
+      message.expires = invitation.expires.seconds
       return message
     }
     return message

@@ -27,7 +27,9 @@ public struct Election: Sendable {
     public var highWatermarks: [PartitionKey: Int64]
 
     public init(node: PeerID, hasLeader: Bool, highWatermarks: [PartitionKey: Int64] = [:]) {
-      (self.node, self.hasLeader, self.highWatermarks) = (node, hasLeader, highWatermarks)
+      self.node = node
+      self.hasLeader = hasLeader
+      self.highWatermarks = highWatermarks
     }
   }
 
@@ -60,8 +62,11 @@ public struct Election: Sendable {
   private var yieldingSince: MonotonicInstant?
 
   public init(own: Leadership.Member, known: Leadership, timing: ReplicationTiming, now: MonotonicInstant) {
-    (self.own, self.known, self.timing) = (own, known, timing)
-    (silentSince, notBefore) = (now, now)
+    self.own = own
+    self.known = known
+    self.timing = timing
+    silentSince = now
+    notBefore = now
   }
 
   /// Records a `Leadership` that etcd has or once had.
@@ -73,7 +78,9 @@ public struct Election: Sendable {
   }
 
   public mutating func heardFromLeader(now: MonotonicInstant) {
-    (silentSince, obstacle, failures) = (now, nil, 0)
+    silentSince = now
+    obstacle = nil
+    failures = 0
   }
 
   public mutating func tick(now: MonotonicInstant) -> Action? {
@@ -100,7 +107,8 @@ public struct Election: Sendable {
     now: MonotonicInstant
   ) -> Action? {
     guard case .probing = phase else { return nil }
-    (phase, notBefore) = (.waiting, now.advanced(by: timing.stagger))
+    phase = .waiting
+    notBefore = now.advanced(by: timing.stagger)
     guard isDue(now) else { return nil }
     obstacle = defect ?? objection(of: opinions)
     // A node that lacks records could lead too, but the cluster would wait while it fetches them. So it
@@ -137,7 +145,10 @@ public struct Election: Sendable {
   }
 
   private mutating func campaign(absent: Set<PeerID>, isTakeOver: Bool = false) -> Action {
-    let swap = LeadershipSwap(known) { ($0.epoch, $0.leader) = ($0.epoch + 1, own) }
+    let swap = LeadershipSwap(known) {
+      $0.epoch = $0.epoch + 1
+      $0.leader = own
+    }
     phase = .swapping(swap, absent: absent, isTakeOver: isTakeOver)
     return .swap(swap)
   }
@@ -147,14 +158,17 @@ public struct Election: Sendable {
   /// same epoch.
   public mutating func swapped(_ outcome: LeadershipSwap.Outcome, now: MonotonicInstant) -> Action? {
     guard case .swapping(let swap, let absent, let isTakeOver) = phase else { return nil }
-    (phase, notBefore) = (.waiting, now)
+    phase = .waiting
+    notBefore = now
     switch outcome {
     case .unknown:
-      (failures, obstacle) = (failures + 1, "etcd does not respond, or has no quorum")
+      failures = failures + 1
+      obstacle = "etcd does not respond, or has no quorum"
       return nil
     case .differs(let value):
       if value.generation != known.generation || value.version <= swap.old.version {
-        (obstacle, notBefore) = (Self.olderState, now.advanced(by: timing.poll))
+        obstacle = Self.olderState
+        notBefore = now.advanced(by: timing.poll)
         return nil
       }
       observe(value, now: now)

@@ -97,7 +97,10 @@ public struct LeaderState: Sendable {
   ///   - absent: nodes that are not expected to connect.
   public init(_ leadership: Leadership, absent: Set<PeerID>, timing: ReplicationTiming, now: MonotonicInstant)
   {
-    (self.leadership, self.timing, roster, lastStoreContact) = (leadership, timing, leadership.roster, now)
+    self.leadership = leadership
+    self.timing = timing
+    roster = leadership.roster
+    lastStoreContact = now
     pace = Pace(leader: leadership.leader.node, timing: timing, now: now)
     counted = Set(leadership.inSync.map(\.replica))
     for member in leadership.inSync where member != leadership.leader {
@@ -117,7 +120,8 @@ public struct LeaderState: Sendable {
 
   /// Forgets a partition that was deleted, or that is left out because it is damaged.
   public mutating func deleted(_ partition: PartitionKey) {
-    (ends[partition], committed[partition]) = (nil, nil)
+    ends[partition] = nil
+    committed[partition] = nil
     joiner?.ends[partition] = nil
     for replica in followers.keys { followers[replica]?.acknowledged?[partition] = nil }
   }
@@ -236,7 +240,9 @@ public struct LeaderState: Sendable {
       observe(request.new)
       let members = Set(request.new.inSync.map(\.replica))
       for replica in counted.subtracting(members) { noteRemoval(of: replica, now: now) }
-      (counted, joiner, failures) = (members, nil, 0)
+      counted = members
+      joiner = nil
+      failures = 0
       changed.formUnion(ends.keys)
     }
     lastStoreContact = now
@@ -329,7 +335,10 @@ public struct LeaderState: Sendable {
     guard members == leadership.inSync && counted == expected && roster == leadership.roster,
       leadership.version > outdatedVersion
     else {
-      return LeadershipSwap(leadership) { ($0.inSync, $0.roster) = (members, roster) }
+      return LeadershipSwap(leadership) {
+        $0.inSync = members
+        $0.roster = roster
+      }
     }
     failures = 0
     if joiner == nil && beginJoin(now, isReplacement: members.contains(where: hasFailed)) {

@@ -66,8 +66,11 @@ public struct Leadership: Hashable, Sendable {
 
   /// The value of a new or recovered cluster, whose first node then campaigns.
   public init(founder: Member, generation: UUID, epoch: Int32 = 0, roster: Roster) {
-    (self.generation, self.epoch, self.roster) = (generation, epoch, roster)
-    (leader, inSync) = (founder, [founder])
+    self.generation = generation
+    self.epoch = epoch
+    self.roster = roster
+    leader = founder
+    inSync = [founder]
   }
 }
 
@@ -92,7 +95,10 @@ public struct Roster: Hashable, Sendable {
     public var etcdPeerPort: UInt16 { address.port + 3 }
 
     public init(id: PeerID, name: String, address: HostPort, isWitness: Bool = false) {
-      (self.id, self.name, self.address, self.isWitness) = (id, name, address, isWitness)
+      self.id = id
+      self.name = name
+      self.address = address
+      self.isWitness = isWitness
     }
   }
 
@@ -150,7 +156,8 @@ public struct LeadershipSwap: Hashable, Sendable {
     var new = old
     new.version += 1
     change(&new)
-    (self.old, self.new) = (old, new)
+    self.old = old
+    self.new = new
   }
 
   public enum Outcome: Hashable, Sendable {
@@ -220,7 +227,9 @@ public struct ReplicationTiming: Hashable, Sendable {
   public init(electionTimeout: Duration) {
     let factor = electionTimeout / self.electionTimeout
     self.electionTimeout = electionTimeout
-    (acknowledgement, blockage, diskStall) = (acknowledgement * factor, blockage * factor, diskStall * factor)
+    acknowledgement = acknowledgement * factor
+    blockage = blockage * factor
+    diskStall = diskStall * factor
   }
 
   /// Returns the timeout of a request to etcd. It grows after some failures, to give a slow etcd more time.

@@ -86,7 +86,8 @@ public struct LogComparison: Sendable {
   /// - Parameter own: the winner's partitions, except for stopped partitions.
   public func next(_ own: [PartitionKey: ReplicaProgress], now: MonotonicInstant) -> Step {
     if standing == .confirmed { return .lead }
-    var (isConfirmed, opponent) = (false, PeerID?.none)
+    var isConfirmed = false
+    var opponent = PeerID?.none
     for report in reports {
       let node = report.member.node
       let pairs = report.partitions.compactMap { key, other in
@@ -128,9 +129,11 @@ public struct LogComparison: Sendable {
   private func tail(
     of key: PartitionKey, _ other: FollowerPartition, beyond own: ReplicaProgress, isMember: Bool
   ) -> Tail? {
-    var (shared, end) = (own.end, own.end)
+    var shared = own.end
+    var end = own.end
     if case .ahead(let from) = other.relation(to: own), isMember || other.highWatermark > from {
-      (shared, end) = (from, isMember ? other.end : other.highWatermark)
+      shared = from
+      end = isMember ? other.end : other.highWatermark
     }
     // The committed part of the topic list may create partitions, which have to be compared too.
     let hasTopics = key == .topicList && other.highWatermark > own.highWatermark

@@ -9,7 +9,8 @@ public import Runtime
 public struct Pace: Sendable {
   private struct Node {
     /// The writes of the present window.
-    var (count, time) = (0, Duration.zero)
+    var count = 0
+    var time = Duration.zero
     /// The number of windows in a row that contradict the node's present state.
     var streak = 0
     /// The last window in which a slow node was still slow; nil for other nodes.
@@ -21,7 +22,8 @@ public struct Pace: Sendable {
   /// The number of fast windows after which a node is no longer slow. Recovering takes longer and needs a
   /// lower latency than staying fast, so that a node does not flap.
   private static let windowsUntilFast = 10
-  private static let (factorOfSlow, factorOfFast) = (4, 2)
+  private static let factorOfSlow = 4
+  private static let factorOfFast = 2
   /// The time after which a node no longer counts as slow. Without writes a slow node cannot prove itself,
   /// and does no harm.
   private static let forgottenAfter = Duration.seconds(30)
@@ -33,7 +35,9 @@ public struct Pace: Sendable {
   public private(set) var slow: Set<PeerID> = []
 
   public init(leader: PeerID, timing: ReplicationTiming, now: MonotonicInstant) {
-    (self.leader, tolerance, windowStart) = (leader, timing.acknowledgement / 100, now)
+    self.leader = leader
+    tolerance = timing.acknowledgement / 100
+    windowStart = now
   }
 
   public mutating func note(_ count: Int, writesOf node: PeerID, taking time: Duration) {
@@ -58,11 +62,16 @@ public struct Pace: Sendable {
       } else if node.count > 0 {
         // A replica counts as slow only if writers spend much of their time waiting for it.
         node.streak = exceeds(Self.factorOfSlow) == true && node.time * 2 >= elapsed ? node.streak + 1 : 0
-        if node.streak >= Self.windowsUntilSlow { (node.streak, node.lastSlow) = (0, now) }
+        if node.streak >= Self.windowsUntilSlow {
+          node.streak = 0
+          node.lastSlow = now
+        }
       }
-      (node.count, node.time) = (0, .zero)
+      node.count = 0
+      node.time = .zero
       nodes[id] = node
     }
-    (slow, windowStart) = (Set(nodes.filter { $1.lastSlow != nil }.keys), now)
+    slow = Set(nodes.filter { $1.lastSlow != nil }.keys)
+    windowStart = now
   }
 }

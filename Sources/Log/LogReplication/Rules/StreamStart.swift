@@ -13,16 +13,18 @@ public struct FollowerPartition: Hashable, Sendable {
 
   /// The default is a partition that the follower has yet to create.
   public init(end: Int64 = 0, lastEpoch: Int32 = 0, highWatermark: Int64 = 0, purgedEnd: Int64 = 0) {
-    (self.end, self.lastEpoch, self.highWatermark, self.purgedEnd) = (
-      end, lastEpoch, highWatermark, purgedEnd
-    )
+    self.end = end
+    self.lastEpoch = lastEpoch
+    self.highWatermark = highWatermark
+    self.purgedEnd = purgedEnd
   }
 
   public init(_ progress: ReplicaProgress) {
     self.init(
       end: progress.end, lastEpoch: progress.lastEpoch, highWatermark: progress.highWatermark,
       purgedEnd: progress.purgedEnd)
-    (deletedBefore, epochs) = (progress.deletedBefore, progress.epochs)
+    deletedBefore = progress.deletedBefore
+    epochs = progress.epochs
   }
 
   public enum Relation: Hashable, Sendable {

@@ -37,7 +37,8 @@ public struct ByteSink: ~Copyable {
 
   @usableFromInline
   mutating func grow(_ count: Int) {
-    let (written, capacity) = (self.count, max((limit - start) * 2, self.count + count))
+    let written = self.count
+    let capacity = max((limit - start) * 2, self.count + count)
     let grown = UnsafeMutableRawPointer.allocate(byteCount: capacity, alignment: 16)
     memcpy(grown, start, written)
     start.deallocate()

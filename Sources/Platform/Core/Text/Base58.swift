@@ -109,7 +109,8 @@ public enum Base58 {
       length += 1
       if length == 5 || index == text.count - 1 {
         multiply(&limbs, by: stepPowers[length], adding: group)
-        (group, length) = (0, 0)
+        group = 0
+        length = 0
       }
     }
     var significant: [UInt8] = []

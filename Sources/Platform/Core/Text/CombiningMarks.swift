@@ -18,7 +18,8 @@ public enum CombiningMarks {
   @usableFromInline
   static func hasLongRun(_ text: String) -> Bool {
     if text.utf8Span.isKnownASCII { return false }
-    let (bytes, scalars) = (text.utf8, text.unicodeScalars)
+    let bytes = text.utf8
+    let scalars = text.unicodeScalars
     var position = bytes.startIndex
     // A run that is too long is longer than a step, so ordinary text costs one lookup for each step.
     while let probe = bytes.index(position, offsetBy: runMaximum, limitedBy: bytes.endIndex) {
@@ -55,7 +56,8 @@ extension String {
 
   @usableFromInline
   func matches(equallyLong other: String) -> Bool {
-    var (left, right) = (self, other)
+    var left = self
+    var right = other
     return left.withUTF8 { left in
       right.withUTF8 { memcmp(left.baseAddress!, $0.baseAddress!, $0.count) == 0 }
     }

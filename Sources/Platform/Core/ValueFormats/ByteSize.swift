@@ -65,9 +65,13 @@ public struct ByteSize: Hashable, Sendable, Comparable, CustomStringConvertible 
 
   /// The size to three digits: `1.43 GiB`, `12.0 KiB`, `812 B`.
   public var approximate: String {
-    var (value, unit) = (Double(bytes), 0)
+    var value = Double(bytes)
+    var unit = 0
     let names = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"]
-    while value >= 1023.5, unit < names.count - 1 { (value, unit) = (value / 1024, unit + 1) }
+    while value >= 1023.5, unit < names.count - 1 {
+      value = value / 1024
+      unit = unit + 1
+    }
     if unit == 0 { return "\(bytes) B" }
     let places = value < 9.995 ? 100 : value < 99.95 ? 10 : 1
     let scaled = Int((value * Double(places)).rounded())

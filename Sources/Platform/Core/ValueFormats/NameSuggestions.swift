@@ -42,7 +42,8 @@ public enum NameSuggestions {
           row[j] = Swift.min(row[j], twoBack[j - 2] + 1)
         }
       }
-      (twoBack, oneBack, row) = (oneBack, row, twoBack)
+      swap(&twoBack, &oneBack)
+      swap(&oneBack, &row)
     }
     return oneBack[second.count]
   }

@@ -170,7 +170,8 @@ extension ValueFormat where Value == ByteSize {
 extension ValueFormat where Value == Duration {
   /// A duration in `range`: `250ms`, `5m`, `1h30m`.
   public static func duration(_ range: ClosedRange<Duration>) -> ValueFormat {
-    let (least, most) = (DurationFormat.write(range.lowerBound), DurationFormat.write(range.upperBound))
+    let least = DurationFormat.write(range.lowerBound)
+    let most = DurationFormat.write(range.upperBound)
     return ValueFormat(
       name: "duration", accepted: "a duration from \(least) to \(most), such as 250ms or 5m",
       placeholder: "DURATION",

@@ -118,7 +118,8 @@ struct ReflectionIndex: Sendable {
 
   /// A file followed by its direct and indirect imports.
   func fileWithImports(_ name: String) -> [ByteBuffer] {
-    var (names, next) = ([name], 0)
+    var names = [name]
+    var next = 0
     var seen: Set<String> = [name]
     while next < names.count {
       for imported in files[names[next]]?.imports ?? [] where seen.insert(imported).inserted {

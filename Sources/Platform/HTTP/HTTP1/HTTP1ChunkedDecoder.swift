@@ -75,7 +75,8 @@ public struct HTTP1ChunkedDecoder: Sendable {
 
   /// Parses a chunk header and returns the chunk size.
   private mutating func chunkSize(_ line: UnsafeRawBufferPointer) throws(HTTP1Error) -> Int {
-    var (size, index) = (0, 0)
+    var size = 0
+    var index = 0
     while index < line.count, let digit = HTTPByte.hexValue(line[index]) {
       // Checked before the shift, so that the sum of chunk sizes cannot overflow.
       guard size >> 50 == 0 else { throw .malformed("the size of a chunk is too large") }

@@ -115,8 +115,11 @@ struct FramingFields: Sendable {
 
   private mutating func recordCodings(_ value: UnsafeRawBufferPointer) throws(HTTP1Error) {
     hasTransferEncoding = true
-    var (repeats, isAfterChunked, isNonempty) = (false, isChunked, false)
-    var (chunked, unknown) = (isChunked, hasUnknownCoding)
+    var repeats = false
+    var isAfterChunked = isChunked
+    var isNonempty = false
+    var chunked = isChunked
+    var unknown = hasUnknownCoding
     Self.forEachMember(value) { coding in
       if coding.isEmpty { return }
       isNonempty = true
@@ -130,7 +133,8 @@ struct FramingFields: Sendable {
     }
     if !isNonempty { throw .malformed("Transfer-Encoding names no coding") }
     if repeats { throw .malformed("a transfer coding follows chunked") }
-    (isChunked, hasUnknownCoding) = (chunked, unknown)
+    isChunked = chunked
+    hasUnknownCoding = unknown
   }
 
   private static func forEachMember(

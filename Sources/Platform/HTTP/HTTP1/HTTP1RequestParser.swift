@@ -172,7 +172,8 @@ struct RequestTarget {
   init(
     _ bytes: UnsafeRawBufferPointer, _ extent: HTTPHeadRange, method: HTTPMethod
   ) throws(HTTP1Error) {
-    let (start, end) = (Int(extent.start), Int(extent.start) + Int(extent.count))
+    let start = Int(extent.start)
+    let end = Int(extent.start) + Int(extent.count)
     path = .none
     if method == .connect {
       guard HTTPAuthority.isValid(extent.of(bytes), needsPort: true) else {

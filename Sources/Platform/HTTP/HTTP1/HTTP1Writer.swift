@@ -91,7 +91,8 @@ public enum HTTP1Writer {
     precondition(value >= 0, "the value must not be negative")
     if value < 10 { return output.append(UInt8(ascii: "0") + UInt8(truncatingIfNeeded: value)) }
     var digits = InlineArray<20, UInt8>(repeating: 0)
-    var (first, remaining) = (20, UInt(value))
+    var first = 20
+    var remaining = UInt(value)
     repeat {
       first -= 1
       let (quotient, digit) = remaining.quotientAndRemainder(dividingBy: 10)

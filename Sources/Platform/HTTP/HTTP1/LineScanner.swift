@@ -53,7 +53,8 @@ enum FieldLine {
       throw .malformed("a field name is empty, has a forbidden character or is not followed by a colon")
     }
     let name = HTTPHeadRange(line.lowerBound, index)
-    var (start, end) = (index &+ 1, line.upperBound)
+    var start = index &+ 1
+    var end = line.upperBound
     while start < end, HTTPByte.isBlank(bytes[start]) { start &+= 1 }
     while end > start, HTTPByte.isBlank(bytes[end &- 1]) { end &-= 1 }
     let value = UnsafeRawBufferPointer(rebasing: bytes[start..<end])

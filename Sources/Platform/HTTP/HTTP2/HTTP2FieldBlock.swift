@@ -51,7 +51,8 @@ public struct HTTP2FieldBlock: Sendable {
   public mutating func append(_ name: StaticString, _ value: Int) {
     precondition(value >= 0, "the number must not be negative")
     withUnsafeTemporaryAllocation(byteCount: 20, alignment: 1) { digits in
-      var (start, remaining) = (digits.count, value)
+      var start = digits.count
+      var remaining = value
       repeat {
         start -= 1
         digits[start] = UInt8(ascii: "0") + UInt8(remaining % 10)

@@ -79,7 +79,8 @@ public struct OpenAPISchema: Sendable {
 
   /// An object, which may have additional properties.
   public static func object(_ properties: [Property]) -> OpenAPISchema {
-    var (schema, members) = (OpenAPISchema(type: "object"), JSONObject())
+    var schema = OpenAPISchema(type: "object")
+    var members = JSONObject()
     for property in properties {
       var json = property.schema.json
       if let description = property.description { json["description"] = .string(description) }

@@ -56,7 +56,8 @@ public struct RoutePattern: Hashable, Sendable {
       return .literal(String(part))
     }
     var name = part.dropFirst().dropLast()
-    var (kind, isRest) = (RouteParameterKind.text, false)
+    var kind = RouteParameterKind.text
+    var isRest = false
     if name.hasSuffix("...") {
       name = name.dropLast(3)
       isRest = true
@@ -148,7 +149,8 @@ struct RouteTree: Sendable {
 
   /// The value of a pattern that equals `path` byte by byte.
   func value(plain path: UnsafeRawBufferPointer) -> Int? {
-    var (low, high) = (0, plain.count)
+    var low = 0
+    var high = plain.count
     while low < high {
       let middle = (low + high) / 2
       if plain[middle].path.elementsEqual(path) { return plain[middle].value }

@@ -140,7 +140,8 @@ final class RouterCore: Sendable {
   let document: ByteBuffer?
 
   init(_ routes: Routes, server: String, metrics: MetricRegistry, respondsToOptions: Bool) {
-    var (tree, resources) = (RouteTree(), [Resource]())
+    var tree = RouteTree()
+    var resources = [Resource]()
     func add(_ route: Routes.Route) {
       let index = tree.insert(route.pattern, resources.count)
       if index == resources.count { resources.append(Resource(pattern: route.pattern)) }

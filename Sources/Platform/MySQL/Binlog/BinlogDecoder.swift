@@ -112,7 +112,9 @@ public final class BinlogDecoder {
       count: event.count - BinlogEventHeader.byteCount - (isChecked ? 4 : 0))
     let decoded = try decode(body, header)
     if case .transaction? = decoded, describedBytes > Self.describedBytesMaximum {
-      (tables, descriptions, describedBytes) = ([:], [:], 0)
+      tables = [:]
+      descriptions = [:]
+      describedBytes = 0
     }
     return decoded
   }
@@ -271,9 +273,11 @@ public final class BinlogTable: @unchecked Sendable {
   ) {
     (database, name) = names
     if case .success(let map)? = map {
-      (types, columns) = (map.types, map.columns)
+      types = map.types
+      columns = map.columns
     } else {
-      (types, columns) = ([], [])
+      types = []
+      columns = []
     }
     if case .failure(let error)? = map { failure = error }
     isSelected = map != nil
@@ -329,7 +333,8 @@ public struct BinlogRows: Sendable {
     switch type {
     case .writeRowsV1, .updateRowsV1, .deleteRowsV1: hasExtraData = false
     case .writeRowsCompressedV1, .updateRowsCompressedV1, .deleteRowsCompressedV1:
-      (hasExtraData, isCompressed) = (false, true)
+      hasExtraData = false
+      isCompressed = true
     case .writeRowsCompressed, .updateRowsCompressed, .deleteRowsCompressed: isCompressed = true
     default: break
     }
@@ -339,7 +344,8 @@ public struct BinlogRows: Sendable {
       case .deleteRows, .deleteRowsV1, .deleteRowsCompressed, .deleteRowsCompressedV1: .delete
       default: .update
       }
-    let (change, columns) = (change, table.columnCount)
+    let change = change
+    let columns = table.columnCount
     content = try body.withReadableBytes { bytes throws(MySQLError) in
       var reader = WireReader(bytes)
       try reader.skip(8)  // id and flags

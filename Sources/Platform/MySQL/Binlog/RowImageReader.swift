@@ -215,20 +215,20 @@ final class RowImageReader {
       // The digits of the date and the time as one number.
       let digits = try reader.read(UInt64.self)
       var value = TemporalValue(timestamp: 0, microsecond: 0)
-      (value.year, value.month, value.day) = (
-        Int(digits / 10_000_000_000 % 10_000), Int(digits / 100_000_000 % 100), Int(digits / 1_000_000 % 100)
-      )
-      (value.hour, value.minute, value.second) = (
-        Int(digits / 10_000 % 100), Int(digits / 100 % 100), Int(digits % 100)
-      )
+      value.year = Int(digits / 10_000_000_000 % 10_000)
+      value.month = Int(digits / 100_000_000 % 100)
+      value.day = Int(digits / 1_000_000 % 100)
+      value.hour = Int(digits / 10_000 % 100)
+      value.minute = Int(digits / 100 % 100)
+      value.second = Int(digits % 100)
       value.append(to: &sink, hasDate: true, hasTime: true)
     case .time:
       let digits = Int64(bitPattern: try reader.readInteger(bytes: 3) << 40) >> 40
       var value = TemporalValue(time: 0)
       value.isNegative = digits < 0
-      (value.hour, value.minute, value.second) = (
-        Int(digits.magnitude / 10_000), Int(digits.magnitude / 100 % 100), Int(digits.magnitude % 100)
-      )
+      value.hour = Int(digits.magnitude / 10_000)
+      value.minute = Int(digits.magnitude / 100 % 100)
+      value.second = Int(digits.magnitude % 100)
       value.append(to: &sink, hasDate: false, hasTime: true)
     case .newDecimal:
       let decimal = BinaryDecimal(precision: step.size, scale: step.decimals)

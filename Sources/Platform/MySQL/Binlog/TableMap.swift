@@ -147,7 +147,9 @@ private struct OptionalMetadata {
     column.isUnsigned = unsigned.contains(index) && type.kind != .year
     column.isNullable = isNullable
     switch type.kind {
-    case .newDecimal: (column.size, column.decimals) = (type.size, type.decimals)
+    case .newDecimal:
+      column.size = type.size
+      column.decimals = type.decimals
     case .bit, .timestamp2, .dateTime2, .time2: column.size = type.size
     case .string where column.type == "binary": column.size = type.size
     case .enumeration, .set: column.labels = texts(labels[index] ?? [], labelCollations[index])

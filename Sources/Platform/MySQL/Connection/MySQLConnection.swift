@@ -61,7 +61,8 @@ public struct MySQLConnection: ~Copyable {
   /// Connects and authenticates. Call it on `loop`.
   public init(_ settings: MySQLSettings, on loop: EventLoop) async throws(MySQLError) {
     let deadline = loop.deadline(in: settings.connectTimeout)
-    let (host, port) = (settings.host, settings.port)
+    let host = settings.host
+    let port = settings.port
     var transport = try await Self.network { () throws(NetworkError) in
       Transport(try await loop.connect(toHost: host, port: port, until: deadline))
     }

@@ -44,7 +44,8 @@ enum PasswordSignature {
     var point = Point(x: Number(), y: one, z: one, t: Number())
     for index in (0..<255).reversed() {
       point = sum(point, point)
-      let (next, bit) = (sum(point, base), factor.bit(index))
+      let next = sum(point, base)
+      let bit = factor.bit(index)
       point = Point(
         x: point.x.or(next.x, if: bit), y: point.y.or(next.y, if: bit), z: point.z.or(next.z, if: bit),
         t: point.t.or(next.t, if: bit))
@@ -66,7 +67,10 @@ enum PasswordSignature {
     let b = field.product(field.sum(p.y, p.x), field.sum(q.y, q.x))
     let c = field.product(field.product(p.t, q.t), doubledConstant)
     let d = field.product(field.sum(p.z, p.z), q.z)
-    let (e, f, g, h) = (field.difference(b, a), field.difference(d, c), field.sum(d, c), field.sum(b, a))
+    let e = field.difference(b, a)
+    let f = field.difference(d, c)
+    let g = field.sum(d, c)
+    let h = field.sum(b, a)
     return Point(
       x: field.product(e, f), y: field.product(g, h), z: field.product(f, g), t: field.product(e, h))
   }

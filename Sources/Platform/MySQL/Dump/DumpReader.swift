@@ -77,7 +77,11 @@ public struct DumpReader {
   /// - Parameter read: returns the next bytes; nil at the end.
   public mutating func begin(_ read: @escaping () throws -> ByteBuffer?) {
     self.read = read
-    (bytes, position, line, insertion, versionCommentLine) = ([], 0, 1, nil, nil)
+    bytes = []
+    position = 0
+    line = 1
+    insertion = nil
+    versionCommentLine = nil
   }
 
   private func failure(_ reason: String) -> DumpError { DumpError(line: line, reason: reason) }

@@ -93,7 +93,8 @@ struct TableDefinitionParser {
       let list = tokens.firstIndex(of: .symbol("("))
     else { return }
     // A number in parentheses is the length of a part of the column.
-    var (columns, depth): ([String], Int) = ([], 0)
+    var columns: [String] = []
+    var depth: Int = 0
     for token in tokens[list...] {
       switch token {
       case .symbol("("): depth += 1

@@ -79,9 +79,8 @@ extension MySQLConnection {
       SELECT TABLE_SCHEMA, TABLE_NAME, INDEX_NAME, COLUMN_NAME, NON_UNIQUE FROM information_schema.STATISTICS \
       WHERE INDEX_TYPE NOT IN ('FULLTEXT', 'SPATIAL', 'VECTOR') AND \(condition) ORDER BY SEQ_IN_INDEX
       """, columns: 5, where: isSelected)
-    let (columns, indexes) = (
-      Dictionary(grouping: columnRows, by: table), Dictionary(grouping: indexRows, by: table)
-    )
+    let columns = Dictionary(grouping: columnRows, by: table)
+    let indexes = Dictionary(grouping: indexRows, by: table)
     return try tables.map { row throws(MySQLError) in
       var described = MySQLTable(
         database: row[0] ?? "", name: row[1] ?? "", isTransactional: row[2] == "InnoDB",
@@ -104,7 +103,8 @@ extension MySQLConnection {
       """, columns: 2, where: { selects($0[0] ?? "", $0[1] ?? "") })
     var keys: [MySQLForeignKey] = []
     for row in tables {
-      let (database, table) = (row[0] ?? "", row[1] ?? "")
+      let database = row[0] ?? ""
+      let table = row[1] ?? ""
       let statement: String?
       do throws(MySQLError) {
         statement = try await query(

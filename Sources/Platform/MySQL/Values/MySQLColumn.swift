@@ -41,7 +41,9 @@ extension MySQLColumn {
     isNullable = row[3] == "YES"
     func number(_ text: String?) -> Int { text.flatMap { Int($0) } ?? 0 }
     switch type {
-    case "decimal": (size, decimals) = (number(row[4]), number(row[5]))
+    case "decimal":
+      size = number(row[4])
+      decimals = number(row[5])
     case "bit": size = number(row[4])
     case "binary": size = number(row[6])
     case "time", "datetime", "timestamp": size = number(row[7])

@@ -24,9 +24,12 @@ struct TemporalValue {
   /// The integer of DATETIME: year and month, day, hour, minute and second in 17, 5, 5, 6 and 6 bits.
   init(dateTime bits: UInt64, microsecond: Int) {
     let months = Int(bits >> 22 & 0x1_ffff)
-    (year, month) = (months / 13, months % 13)
+    year = months / 13
+    month = months % 13
     day = Int(bits >> 17 & 31)
-    (hour, minute, second) = (Int(bits >> 12 & 31), Int(bits >> 6 & 63), Int(bits & 63))
+    hour = Int(bits >> 12 & 31)
+    minute = Int(bits >> 6 & 63)
+    second = Int(bits & 63)
     self.microsecond = microsecond
   }
 
@@ -34,7 +37,9 @@ struct TemporalValue {
   init(time packed: Int64) {
     isNegative = packed < 0
     let bits = packed.magnitude
-    (hour, minute, second) = (Int(bits >> 36 & 0x3ff), Int(bits >> 30 & 63), Int(bits >> 24 & 63))
+    hour = Int(bits >> 36 & 0x3ff)
+    minute = Int(bits >> 30 & 63)
+    second = Int(bits >> 24 & 63)
     microsecond = Int(bits & 0xff_ffff)
   }
 
@@ -42,10 +47,15 @@ struct TemporalValue {
   init(timestamp seconds: Int64, microsecond: Int) {
     self.microsecond = microsecond
     if seconds == 0 && microsecond == 0 { return }
-    let (days, time) = (seconds / 86_400, Int(seconds % 86_400))
-    (hour, minute, second) = (time / 3600, time / 60 % 60, time % 60)
+    let days = seconds / 86_400
+    let time = Int(seconds % 86_400)
+    hour = time / 3600
+    minute = time / 60 % 60
+    second = time % 60
     let date = Timestamp.civil(days: days)
-    (year, month, day) = (Int(date.year), Int(date.month), Int(date.day))
+    year = Int(date.year)
+    month = Int(date.month)
+    day = Int(date.day)
   }
 
   // MARK: Text

@@ -8,7 +8,8 @@ public struct TraceParent: Hashable, Sendable, CustomStringConvertible {
 
   /// Returns nil for an invalid header, which the standard says to ignore. Fields that a later version adds are dropped.
   public init?(_ header: some Collection<UInt8>) {
-    let (hyphen, zero) = (UInt8(ascii: "-"), UInt8(ascii: "0"))
+    let hyphen = UInt8(ascii: "-")
+    let zero = UInt8(ascii: "0")
     let known = Array(header.prefix(Self.byteCount))
     let fields = known.split(separator: hyphen, omittingEmptySubsequences: false)
     guard fields.map(\.count) == [2, 32, 16, 2], fields.joined().allSatisfy(Self.isHexDigit),
@@ -33,7 +34,10 @@ public struct Provenance: Hashable, Sendable {
   /// The caller of an admin operation, as the audit names it.
   public var actor: String?
 
-  public init(trace: TraceParent? = nil, actor: String? = nil) { (self.trace, self.actor) = (trace, actor) }
+  public init(trace: TraceParent? = nil, actor: String? = nil) {
+    self.trace = trace
+    self.actor = actor
+  }
 
   /// The provenance of the request that the current task serves.
   public static var current: Provenance { LoggingContext.current?.provenance ?? Provenance() }

@@ -30,20 +30,25 @@ public final class RecentLines: Sendable {
   private let linesKept, bytesKept: Int
   private let state = LockedValue(State())
 
-  init(lines: Int = 10_000, bytes: Int = 2 << 20) { (linesKept, bytesKept) = (lines, bytes) }
+  init(lines: Int = 10_000, bytes: Int = 2 << 20) {
+    linesKept = lines
+    bytesKept = bytes
+  }
 
   /// Adds whole lines, the last of which has the number `last`.
   func append(_ lines: UnsafeRawBufferPointer, last: Int) {
     state.withLock { state in
       state.bytes.append(contentsOf: lines)
-      (state.count, state.last) = (state.count + last - state.last, last)
+      state.count = state.count + last - state.last
+      state.last = last
       // Removing lines moves all others, so it waits until there are a quarter too many.
       guard state.count > linesKept / 4 * 5 || state.bytes.count > bytesKept / 4 * 5 else { return }
       var start = 0
       while state.count > linesKept || state.bytes.count - start > bytesKept,
         let end = state.bytes[start...].firstIndex(of: Self.newline)
       {
-        (start, state.count) = (end + 1, state.count - 1)
+        start = end + 1
+        state.count = state.count - 1
       }
       state.bytes.removeFirst(start)
     }
@@ -56,11 +61,15 @@ public final class RecentLines: Sendable {
     let state = state.withLock { $0 }
     let texts = filter.texts.map { $0.utf8.map(Self.lowercased) }
     var found: [(number: Int, line: LoggedLine)] = []
-    var (end, number) = (state.bytes.count - 1, state.last)
+    var end = state.bytes.count - 1
+    var number = state.last
     while end > 0 && found.count < limit {
       let previous = state.bytes[..<end].lastIndex(of: Self.newline) ?? -1
       let bytes = state.bytes[(previous + 1)..<end]
-      defer { (end, number) = (previous, number - 1) }
+      defer {
+        end = previous
+        number = number - 1
+      }
       guard number < filter.before, texts.allSatisfy({ Self.occurs($0, in: bytes) }) else { continue }
       let line = LoggedLine(parsing: bytes)
       if let module = filter.module, line.module != module && !line.module.hasPrefix(module + ".") {
@@ -112,7 +121,8 @@ public struct LoggedLine: Sendable {
 
   /// Removes a word or a quoted string, and the separator after it.
   private static func take(from rest: inout ArraySlice<UInt8>, until separator: Unicode.Scalar) -> String {
-    let (quote, backslash) = (UInt8(ascii: "\""), UInt8(ascii: "\\"))
+    let quote = UInt8(ascii: "\"")
+    let backslash = UInt8(ascii: "\\")
     defer { rest = rest.dropFirst() }
     guard rest.first == quote else {
       let word = rest.prefix { $0 != UInt8(ascii: separator) }

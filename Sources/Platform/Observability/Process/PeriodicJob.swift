@@ -184,10 +184,12 @@ public final class PeriodicJobRegistry: Sendable {
     entries.withLock { entries in
       guard var status = entries[name]?.status else { preconditionFailure("a job is listed while it exists") }
       status.runs += 1
-      (status.lastRun, status.lastDuration) = (end, duration)
+      status.lastRun = end
+      status.lastDuration = duration
       if let error {
         status.failures += 1
-        (status.lastError, status.lastErrorAt) = (error, end)
+        status.lastError = error
+        status.lastErrorAt = end
       }
       entries[name]?.status = status
     }

@@ -40,7 +40,9 @@ public final class ServiceManager: Sendable {
     hasWatchdog = timeout > 0 && variable("WATCHDOG_PID").map { $0 == String(getpid()) } ?? true
     interval =
       hasWatchdog ? min(max(.microseconds(timeout / 4), .milliseconds(10)), .seconds(1)) : .seconds(1)
-    (self.loops, self.isRestarting, self.logger) = (loops, isRestarting, logger)
+    self.loops = loops
+    self.isRestarting = isRestarting
+    self.logger = logger
   }
 
   /// Reports the end of the start or of a reload.
@@ -57,7 +59,10 @@ public final class ServiceManager: Sendable {
   }
 
   func announceStop(within timeout: Duration) {
-    state.withLock { ($0.isStarting, $0.isStopping) = (false, true) }
+    state.withLock {
+      $0.isStarting = false
+      $0.isStopping = true
+    }
     // After STOPPING=1 systemd waits for the end of the process, and would kill the new image at its timeout.
     if !isRestarting() { send(["STOPPING=1", Self.extending(by: timeout)]) }
   }

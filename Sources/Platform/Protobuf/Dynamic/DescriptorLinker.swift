@@ -184,9 +184,8 @@ struct DescriptorLinker {
     guard isPair, let key = entry.fields.first(where: { $0.number == 1 }),
       let value = entry.fields.first(where: { $0.number == 2 })
     else { throw .mapEntry(name) }
-    let (keyKind, valueKind) = (
-      try kind(of: key, named: name + ".key"), try kind(of: value, named: name + ".value")
-    )
+    let keyKind = try kind(of: key, named: name + ".key")
+    let valueKind = try kind(of: value, named: name + ".value")
     if case .group = valueKind { throw .mapEntry(name) }
     guard keyKind.isMapKey else { throw .mapEntry(name) }
     return .map(key: keyKind, value: valueKind)

@@ -98,7 +98,8 @@ struct DynamicDecoder: ~Copyable {
   ) throws(ProtobufError) {
     try cursor.spend(elements: 1)
     let outer = try cursor.enter()
-    var (key, mapped): (DynamicValue?, DynamicValue?) = (nil, nil)
+    var key: DynamicValue? = nil
+    var mapped: DynamicValue? = nil
     while let tag = try cursor.nextTag() {
       if tag == 8 | keyKind.wireType {
         path.push("key")

@@ -49,7 +49,8 @@ extension EventLoop {
   /// - Returns: true when the task can continue to wait.
   func receiveInline(_ descriptor: Int32, _ receiver: any InlineReceiver) -> Bool {
     if core.pointee.inlineInput.capacity == 0 { core.pointee.inlineInput = core.pointee.buffers.take() }
-    var (received, writable) = (0, 0)
+    var received = 0
+    var writable = 0
     _ = core.pointee.inlineInput.withWritableBytes(minimum: BufferPool.bufferBytes / 4) { bytes in
       writable = bytes.count
       received = recv(descriptor, bytes.baseAddress, writable, 0)
@@ -106,7 +107,8 @@ extension ConnectionReader {
   package mutating func receive(
     until deadline: MonotonicInstant, yieldsToDraining: Bool, inline receiver: any InlineReceiver
   ) async throws(NetworkError) -> Int? {
-    let (loop, descriptor) = (stream.loop, stream.descriptor)
+    let loop = stream.loop
+    let descriptor = stream.descriptor
     if input.isEmpty, !loop.core.pointee.descriptors[descriptor].pointee.ready.contains(.read) {
       loop.core.pointee.buffers.recycle(&input)
       loop.core.pointee.descriptors[descriptor].pointee.inlineReceiver = receiver

@@ -8,7 +8,10 @@ public struct LoopHoldDetector: Sendable {
     let step: UInt64
     let cpuTime: Duration
 
-    public init(step: UInt64, cpuTime: Duration) { (self.step, self.cpuTime) = (step, cpuTime) }
+    public init(step: UInt64, cpuTime: Duration) {
+      self.step = step
+      self.cpuTime = cpuTime
+    }
   }
 
   /// A job is reported at the limit, and again at each power of this number times the limit.
@@ -23,7 +26,8 @@ public struct LoopHoldDetector: Sendable {
 
   public init(limit: Duration) {
     precondition(limit > .zero, "a job may take some time")
-    (self.limit, nextReport) = (limit, limit)
+    self.limit = limit
+    nextReport = limit
   }
 
   /// Returns the CPU time of the running job if a report is due.
@@ -31,7 +35,8 @@ public struct LoopHoldDetector: Sendable {
     isIdle = sample.map { $0.cpuTime - lastCPUTime < limit / 10 } ?? false
     lastCPUTime = sample?.cpuTime ?? lastCPUTime
     guard let sample, let first, first.step == sample.step else {
-      (first, nextReport) = (sample, limit)
+      first = sample
+      nextReport = limit
       return nil
     }
     let held = sample.cpuTime - first.cpuTime

@@ -50,7 +50,9 @@ public final class AcceptedConnection: Sendable {
 
   init(server: String, peer: SocketAddress, isListed: Bool, on loop: EventLoop) {
     self.isListed = isListed
-    (self.server, self.peer, openedAt) = (server, peer, loop.time.wall)
+    self.server = server
+    self.peer = peer
+    openedAt = loop.time.wall
     state = LockedValue(State(measuredAt: loop.now))
   }
 
@@ -59,7 +61,10 @@ public final class AcceptedConnection: Sendable {
       if name.utf8.count <= Self.nameBytesMaximum { return name }
       return String(decoding: name.utf8.prefix(Self.nameBytesMaximum), as: UTF8.self)
     }
-    state.withLock { ($0.client.user, $0.client.software) = (user.map(shortened), software.map(shortened)) }
+    state.withLock {
+      $0.client.user = user.map(shortened)
+      $0.client.software = software.map(shortened)
+    }
   }
 
   public func setSubscriptions(_ count: Int) { state.withLock { $0.client.subscriptions = count } }
@@ -71,7 +76,8 @@ public final class AcceptedConnection: Sendable {
       if let traffic, seconds >= 1 {
         let bytes = traffic.receivedBytes &+ traffic.sentBytes
         state.rate = Double(bytes &- state.measuredBytes) / seconds
-        (state.measuredAt, state.measuredBytes) = (now, bytes)
+        state.measuredAt = now
+        state.measuredBytes = bytes
       }
       return Status(
         number: number, server: server, peer: peer, openedAt: openedAt, client: state.client,
@@ -82,7 +88,10 @@ public final class AcceptedConnection: Sendable {
 
   private static func traffic(of descriptor: Int32) -> Traffic? {
     // Glibc's `tcp_info` ends before these members of the kernel's.
-    let (bytesAcked, bytesReceived, notSentBytes, size) = (120, 128, 144, 148)
+    let bytesAcked = 120
+    let bytesReceived = 128
+    let notSentBytes = 144
+    let size = 148
     return withUnsafeTemporaryAllocation(byteCount: size, alignment: 8) { info in
       var length = socklen_t(size)
       guard getsockopt(descriptor, Int32(IPPROTO_TCP), TCP_INFO, info.baseAddress, &length) == 0,

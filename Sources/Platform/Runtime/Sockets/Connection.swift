@@ -71,7 +71,8 @@ public struct Connection: ~Copyable {
     reading: @escaping @Sendable (consuming ConnectionReader) async -> Read,
     writing: (consuming ConnectionWriter) async -> Written
   ) async -> (Read, Written) {
-    let (stream, maximum) = (reader.stream, reader.inputBytesMaximum)
+    let stream = reader.stream
+    let maximum = reader.inputBytesMaximum
     // The child task retains its arguments while it lives: pass the unread bytes, not the whole read buffer.
     let input = reader.takeInput()
     let writer = writer

@@ -33,7 +33,8 @@ public struct ConnectionReader: ~Copyable {
         try await stream.ready(.read, until: deadline, yieldsToDraining: yieldsToDraining)
       }
       if input.capacity == 0 { input = stream.loop.core.pointee.buffers.take() }
-      let (descriptor, limit) = (stream.descriptor, inputBytesMaximum - input.count)
+      let descriptor = stream.descriptor
+      let limit = inputBytesMaximum - input.count
       var capacity = 0
       var received = 0
       _ = input.withWritableBytes(minimum: min(BufferPool.bufferBytes / 4, limit)) { bytes in

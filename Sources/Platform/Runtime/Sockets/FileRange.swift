@@ -37,7 +37,8 @@ extension ConnectionWriter {
     }
     // MSG_MORE lets head and body share segments.
     try await flush(until: deadline, more: true)
-    var (offset, remaining) = (range.offset, range.count)
+    var offset = range.offset
+    var remaining = range.count
     while remaining > 0 {
       let chunk = min(remaining, Self.fileChunkBytes)
       let part = FileRange(descriptor: range.descriptor, offset: offset, count: chunk)
@@ -95,7 +96,9 @@ extension EventLoop {
   /// - Throws: `.fileTruncated` when the file ends first.
   package func read(_ range: FileRange, into buffer: inout ByteBuffer) async throws(NetworkError) {
     guard range.count > 0 else { return }
-    let (descriptor, offset, count) = (range.descriptor, range.offset, range.count)
+    let descriptor = range.descriptor
+    let offset = range.offset
+    let count = range.count
     let got = buffer.withWritableBytes(minimum: count) { bytes in
       max(0, clinux_pread_cached(descriptor, bytes.baseAddress, count, Int(offset)))
     }
@@ -114,7 +117,8 @@ extension EventLoop {
     ) { () throws(NetworkError) in
       var buffer = ByteBuffer(capacity: range.count)
       while buffer.count < range.count {
-        let (left, offset) = (range.count - buffer.count, range.offset + Int64(buffer.count))
+        let left = range.count - buffer.count
+        let offset = range.offset + Int64(buffer.count)
         var failure: SystemError?
         let got = buffer.withWritableBytes(minimum: left) { bytes in
           let got = pread(range.descriptor, bytes.baseAddress, left, Int(offset))

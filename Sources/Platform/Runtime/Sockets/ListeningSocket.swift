@@ -33,7 +33,9 @@ public final class ListeningSocket: Sendable {
     init?(_ path: String) {
       var status = stat()
       guard lstat(path, &status) == 0 else { return nil }
-      (self.path, device, inode) = (path, UInt(status.st_dev), UInt(status.st_ino))
+      self.path = path
+      device = UInt(status.st_dev)
+      inode = UInt(status.st_ino)
     }
   }
 
@@ -55,7 +57,9 @@ public final class ListeningSocket: Sendable {
   init(_ inherited: InheritedSocket) throws(NetworkError) {
     let duplicate = fcntl(inherited.descriptor, F_DUPFD_CLOEXEC, 0)
     guard duplicate >= 0 else { throw .cannotListen(inherited.address, .last("fcntl")) }
-    (descriptor, address, file) = (duplicate, inherited.address, nil)
+    descriptor = duplicate
+    address = inherited.address
+    file = nil
   }
 
   deinit {
@@ -144,7 +148,8 @@ public struct Listener: ~Copyable {
   }
 
   deinit {
-    let (socket, generation) = (socket, generation)
+    let socket = socket
+    let generation = generation
     if loop.isCurrent {
       loop.unregisterDescriptor(socket.descriptor, generation: generation)
     } else {

@@ -24,7 +24,8 @@ public struct InheritedSocket: Sendable {
     var names = variable("LISTEN_FDNAMES").split(separator: ":", omittingEmptySubsequences: false)[...]
     var sockets: [InheritedSocket] = []
     for descriptor in firstDescriptor..<firstDescriptor + count {
-      var (isListening, length) = (Int32(0), socklen_t(MemoryLayout<Int32>.size))
+      var isListening = Int32(0)
+      var length = socklen_t(MemoryLayout<Int32>.size)
       guard getsockopt(descriptor, SOL_SOCKET, SO_ACCEPTCONN, &isListening, &length) == 0, isListening != 0,
         let address = SocketAddress.of(descriptor, getsockname)
       else { throw SystemError(code: EINVAL, operation: "listening on descriptor \(descriptor)") }

@@ -331,7 +331,8 @@ struct PoolQueue {
   mutating func remove(_ item: PoolItem) -> Bool {
     guard item.isQueued else { return false }
     item.isQueued = false
-    let (before, after) = (item.previous, item.next)
+    let before = item.previous
+    let after = item.next
     if let before { before.next = after } else { first = after }
     if let after { after.previous = before } else { last = before }
     item.previous = nil

@@ -99,7 +99,8 @@ public struct TimeParser {
   }
 
   private init(_ text: UnsafeRawBufferPointer, isLenient: Bool) {
-    (self.text, self.isLenient) = (text, isLenient)
+    self.text = text
+    self.isLenient = isLenient
   }
 
   private mutating func date() -> Int64? {
@@ -116,10 +117,12 @@ public struct TimeParser {
     guard skip("T") || isLenient && skip(" "), let hour = digits(2), skip(":"), let minute = digits(2),
       minute < 60
     else { return nil }
-    var (seconds, nanoseconds) = (hour * 3600 + minute * 60, Int64(0))
+    var seconds = hour * 3600 + minute * 60
+    var nanoseconds = Int64(0)
     if skip(":") {
       guard let second = digits(2), second < 60, let fraction = fraction() else { return nil }
-      (seconds, nanoseconds) = (seconds + second, fraction)
+      seconds = seconds + second
+      nanoseconds = fraction
     } else if !isLenient {
       return nil
     }
@@ -132,7 +135,8 @@ public struct TimeParser {
   /// Parses a fraction of one to nine digits as nanoseconds; zero without a decimal point.
   private mutating func fraction() -> Int64? {
     guard skip(".") else { return 0 }
-    var (value, scale): (Int64, Int64) = (0, 1_000_000_000)
+    var value: Int64 = 0
+    var scale: Int64 = 1_000_000_000
     while scale > 1, let digit = digits(1) {
       scale /= 10
       value += digit * scale

@@ -93,7 +93,8 @@ public final class TLSPreSharedKeyFile: Sendable {
     _ bytes: UnsafeRawBufferPointer, path: String
   ) throws(TLSError) -> [String: SecretBytes] {
     var keys: [String: SecretBytes] = [:]
-    var (remainder, number) = (bytes[...], 0)
+    var remainder = bytes[...]
+    var number = 0
     while !remainder.isEmpty {
       number += 1
       let end = remainder.firstIndex(of: UInt8(ascii: "\n")) ?? remainder.endIndex

@@ -218,7 +218,8 @@ final class TLSStream: @unchecked Sendable {
   func send(
     _ range: FileRange, _ writer: inout ConnectionWriter, until deadline: MonotonicInstant?
   ) async throws(NetworkError) {
-    var (offset, left) = (range.offset, range.count)
+    var offset = range.offset
+    var left = range.count
     while left > 0 {
       let capacity = Self.batchBytesMaximum - queue.count
       if capacity <= 0 {

@@ -116,9 +116,8 @@ private struct GrantArguments: ArgumentGroup {
   var gids: [UInt32] = []
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    let (pattern, number) = (
-      ValueFormat<String>.string(bytes: 1...250), ValueFormat<UInt32>.integer(0...UInt32.max - 1)
-    )
+    let pattern = ValueFormat<String>.string(bytes: 1...250)
+    let number = ValueFormat<UInt32>.integer(0...UInt32.max - 1)
     arguments.argument(
       "NAME", \.request.name, .string(bytes: 1...64), "Letters, digits, dashes and underscores.")
     arguments.option(

@@ -199,10 +199,8 @@ struct BackupVerifyCommand: DataCommand {
           .data, messages: problems,
           hint: "`varve backup create --full` makes a new backup that does not depend on the damaged files")
       }
-      let (source, text) = (
-        try await RestoreSource(from: repository, backup: ids.last),
-        "\(ids.count.counted("backup")) intact, \(size(bytes)) read"
-      )
+      let source = try await RestoreSource(from: repository, backup: ids.last)
+      let text = "\(ids.count.counted("backup")) intact, \(size(bytes)) read"
       try source.loseOmissions()
       if source.last.source == .volumes { return text }
       let replayed = try await NodeRestore.replay(projections.isEmpty ? ["cluster"] : projections, of: source)

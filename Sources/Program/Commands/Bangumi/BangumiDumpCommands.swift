@@ -122,7 +122,8 @@ struct BangumiExportCommand: DataCommand {
   func execute(_ console: Console) async throws {
     try await options.with(console) { node in
       try await node.receive(BangumiOperations.exportTables, BangumiOperations.Export(tables: tables)) {
-        var (lines, sql) = ($0, ByteBuffer())
+        var lines = $0
+        var sql = ByteBuffer()
         while let line = lines.takeLine() {
           if case .sql(let bytes) = try SQLLine(parsing: line) { sql.append(bytes) }
         }

@@ -34,7 +34,8 @@ package enum BangumiProgram: Sendable {
       }
     }
     var options = ConfigurationOptions()
-    (options.settings, options.defaults) = (settings, original.flags)
+    options.settings = settings
+    options.defaults = original.flags
     let loaded = try options.load(environment)
     let kafka = loaded.value.bangumi.kafka
     if self != .server && !kafka.isEnabled {

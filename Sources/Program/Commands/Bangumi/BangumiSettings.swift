@@ -71,7 +71,8 @@ struct BangumiSettings {
       translate("MYSQL_USER mysql.user-name", to: "bangumi.mysql.user")
       translate("MYSQL_PASS mysql.password", to: "bangumi.mysql.password")
       translate("MYSQL_DB mysql.database", to: "bangumi.database")
-      (defaults["bangumi.mysql.user"], defaults["bangumi.mysql.password"]) = ("user", "password")
+      defaults["bangumi.mysql.user"] = "user"
+      defaults["bangumi.mysql.password"] = "password"
       return
     }
     let url: ServiceURL
@@ -128,7 +129,8 @@ struct BangumiSettings {
   private mutating func translate(
     host: Names, port: Names, _ defaultPort: Int, to key: String, isList: Bool = false
   ) {
-    let (host, port) = (value(of: host), value(of: port))
+    let host = value(of: host)
+    let port = value(of: port)
     let address = Self.address(host?.text, port?.text ?? "\(defaultPort)")
     let text = isList ? ConfigurationFlag.list([address]) : address
     let names = [host?.name, port?.name].compactMap { $0 }

@@ -73,7 +73,8 @@ struct ClusterInitCommand: DataCommand {
     var request = ClusterAPI.Creation(
       name: name, dataShards: policy.dataShards, parityShards: policy.parityShards,
       stripeBytes: policy.stripe?.bytes)
-    (request.advertise, request.nodeName) = (advertised, nodeName)
+    request.advertise = advertised
+    request.nodeName = nodeName
     // A single node that becomes a cluster may keep the name that it has, which a warning then says.
     let subject = advertised == nil ? "cluster \(name)" : "cluster"
     try await options.report(ClusterOperations.create, request, console) {

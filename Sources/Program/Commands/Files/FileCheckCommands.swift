@@ -72,7 +72,8 @@ struct FileCheckRun: ArgumentGroup {
 
   func run(_ console: Console, repairs: Bool, removesOrphans: Bool) async throws {
     var check = FilesAPI.Check()
-    (check.file, check.removesOrphans) = (file, removesOrphans)
+    check.file = file
+    check.removesOrphans = removesOrphans
     check.depth = isDeep ? .deep : isQuick ? .quick : .shallow
     let operation = repairs ? FilesOperations.repair : FilesOperations.verify
     let result = try await options.node.call(operation, check, console)
@@ -90,7 +91,8 @@ struct FileCheckRun: ArgumentGroup {
 
   /// Throws if issues remain.
   static func judge(_ result: FilesAPI.CheckResult, repairs: Bool, removesOrphans: Bool = false) throws {
-    let (last, unrepaired) = (result.summary, result.summary.issues - result.summary.repaired)
+    let last = result.summary
+    let unrepaired = result.summary.issues - result.summary.repaired
     if last.lostStripes > 0 {
       throw CommandFailure(
         .lost,

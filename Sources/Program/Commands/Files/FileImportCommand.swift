@@ -33,7 +33,8 @@ struct FileImportCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let (root, files) = (FilePath(directory), LocalFileSystem())
+    let root = FilePath(directory)
+    let files = LocalFileSystem()
     guard try files.exists(root / "430"), try !files.exists(root / DiskMarker.fileName) else {
       throw CommandFailure(
         .data, "\(directory) is not a storage_root of WormFS", hint: "it has the directories 001 to 1000")
@@ -62,7 +63,8 @@ struct FileImportCommand: DataCommand {
       counts[.unreadable, default: 0] += reports.count
       for report in reports { try print(report, "no folder", console) }
     }
-    let (refused, unreadable) = (counts[.refused] ?? 0, counts[.unreadable] ?? 0)
+    let refused = counts[.refused] ?? 0
+    let unreadable = counts[.unreadable] ?? 0
     if !options.isJSON {
       try console.print(
         "\((counts[.imported] ?? 0).counted("file")) imported (\(bytes.sizeText)), \(counts[.present] ?? 0) present already, "
@@ -148,7 +150,8 @@ private struct FolderImport {
       // The node refuses the content of a file that was not read to its end.
       if report.note == nil {
         guard let failure = Self.failure(error), failure.code == .data else { throw error }
-        (report.outcome, report.note) = (.refused, failure.messages.first)
+        report.outcome = .refused
+        report.note = failure.messages.first
       }
     }
     // Paths with the same hash share a folder, where the later file has overwritten the earlier one.
@@ -191,23 +194,31 @@ private struct FolderImport {
 
   private func copy(_ folder: WormFSDirectory.Folder, _ report: inout Report) async throws {
     guard let id = report.fileID ?? read(0, folder, &report)?.fileID else { return }
-    (report.fileID, report.path) = (id, report.path ?? "/lost+found/\(id)")
+    report.fileID = id
+    report.path = report.path ?? "/lost+found/\(id)"
     if try await isPresent(id) {
       report.outcome = .present
       return
     }
     guard let first = read(0, folder, &report) else { return }
     var file = FilesAPI.NewFile(path: report.path ?? "")
-    (file.fileId, file.crc32) = (id.description, first.fileChecksum)
-    (file.size, file.modified) = (folder.index?.fileBytes, folder.index?.modified)
-    var (index, bytes, checksum, damaged) = (UInt64(0), UInt64(0), CRC32(), 0)
+    file.fileId = id.description
+    file.crc32 = first.fileChecksum
+    file.size = folder.index?.fileBytes
+    file.modified = folder.index?.modified
+    var index = UInt64(0)
+    var bytes = UInt64(0)
+    var checksum = CRC32()
+    var damaged = 0
     var content = ByteBuffer()
     let stored = try await transfer.store(file) {
       while content.isEmpty && (file.size.map { bytes < $0 } ?? (index <= folder.stripes.last ?? 0)) {
         guard let stripe = index == 0 ? first : read(index, folder, &report) else { return nil }
         content = stripe.content
         content.withReadableBytes { checksum.update($0) }
-        (index, bytes, damaged) = (index + 1, bytes + UInt64(content.count), damaged + stripe.damagedChunks)
+        index = index + 1
+        bytes = bytes + UInt64(content.count)
+        damaged = damaged + stripe.damagedChunks
       }
       if !content.isEmpty { return content.split(min(content.count, FileTransfer.partBytes)) }
       if checksum.value != file.crc32 || bytes != file.size ?? bytes {
@@ -217,7 +228,8 @@ private struct FolderImport {
     }
     var notes = folder.index == nil ? ["its \(ChunkIndex.fileName) is missing or malformed"] : []
     if damaged > 0 { notes.append("\(damaged.counted("chunk was", "chunks were")) missing or corrupt") }
-    (report.outcome, report.bytes) = (.imported, stored.size)
+    report.outcome = .imported
+    report.bytes = stored.size
     report.note = notes.isEmpty ? nil : notes.joined(separator: "; ")
   }
 }

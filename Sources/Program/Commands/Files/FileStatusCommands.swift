@@ -52,7 +52,8 @@ struct FileListCommand: DataCommand {
     } else {
       try await options.connect(console) { client in
         var request = Wormfs_ListFilesRequest()
-        (request.prefix, request.pageSize) = (prefix, 1000)
+        request.prefix = prefix
+        request.pageSize = 1000
         for try await response in try await client.listFiles(request) {
           for file in response.files { try show(FilesAPI.ListedFile(file)) }
         }

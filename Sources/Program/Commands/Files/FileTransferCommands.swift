@@ -38,7 +38,8 @@ struct FileStoreCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let (source, path) = (source.value, path.value)
+    let source = source.value
+    let path = path.value
     guard try LocalFileSystem().exists(FilePath(source)) else {
       throw CommandFailure(.data, "there is no file \(source)")
     }
@@ -51,7 +52,9 @@ struct FileStoreCommand: DataCommand {
     try file.read(into: &first, count: 1, at: 0)
     if first.isEmpty && rejectsEmpty { throw CommandFailure(.data, "\(source) is empty") }
     let progress = ProgressReporter(ProgressState("storing", unit: .bytes, total: bytes), console: console)
-    var (new, offset, isAtEnd) = (FilesAPI.NewFile(path: path), 0, false)
+    var new = FilesAPI.NewFile(path: path)
+    var offset = 0
+    var isAtEnd = false
     new.replaces = replaces
     new.sourceMode = UInt32(try file.status().mode.rawValue & 0o777)
     // With the size, the node refuses at once what cannot fit. Bytes that are appended meanwhile are left out.

@@ -174,7 +174,8 @@ extension LogAPI.Appended {
   /// `2 records appended to jobs: partition 0 at 4 to 5`.
   fileprivate var text: String {
     let offsets = partitions.map { range in
-      let (first, last) = (range.firstOffset, range.nextOffset - 1)
+      let first = range.firstOffset
+      let last = range.nextOffset - 1
       return "partition \(range.partition) at \(first == last ? "\(last)" : "\(first) to \(last)")"
     }
     let count = "\(records.counted("record")) appended to \(topic)"

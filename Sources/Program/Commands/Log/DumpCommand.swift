@@ -56,7 +56,9 @@ struct DumpCommand: DataCommand {
     }
     var request = LogAPI.Dump(
       topic: try selection.requiredTopic(), partition: selection.partition, segment: segment)
-    (request.records, request.hex, request.text) = (showsRecords, showsHex, !isJSON)
+    request.records = showsRecords
+    request.hex = showsHex
+    request.text = !isJSON
     try await selection.scan(console) { session in
       try await session.receive(RecordOperations.dump, request) { block in
         if isJSON { return try console.write(block.readable) }

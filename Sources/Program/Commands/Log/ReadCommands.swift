@@ -96,11 +96,14 @@ struct LogReader {
   /// Prints records from the admin API. They are filtered and decoded here, where `--descriptors` is.
   private static func receive(_ options: ReadOptions, last: Int?, _ console: Console) async throws {
     struct LimitReached: Error {}
-    let (selection, output) = (options.selection, try options.output(console))
+    let selection = options.selection
+    let output = try options.output(console)
     let topic = try TopicName(readable: selection.requiredTopic())
     var request = LogAPI.Selection(
       topic: topic.text, partition: selection.partition, from: options.from, to: options.to)
-    (request.last, request.follow, request.undecoded) = (last, options.isFollowing, true)
+    request.last = last
+    request.follow = options.isFollowing
+    request.undecoded = true
     do {
       try await selection.scan(console) { session in
         try await session.receive(RecordOperations.read, request) { block in

@@ -38,7 +38,8 @@ struct AuditCommand: DataCommand {
       var table = TextTable(
         .text("TIME"), .text("ACTOR"), .text("FROM"), .text("OPERATION"), .text("SUBJECT"), .text("OUTCOME"))
       // Clients may choose their request IDs, so each end hides only one beginning, of the same change.
-      var (shown, ends) = ([AuditEntry](), [[String]: Int]())
+      var shown = [AuditEntry]()
+      var ends = [[String]: Int]()
       for entry in entries.reversed() {
         let change = [entry.requestID, entry.actor, entry.operation, entry.subject]
         if entry.outcome == .begun, let count = ends[change], count > 0 {

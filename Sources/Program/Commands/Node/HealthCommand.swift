@@ -91,7 +91,8 @@ struct HealthCommand: DataCommand {
     let url = try HTTPClientURL(target.url + (needsReady ? "/readyz" : "/healthz"))
     var settings = HTTPClient.Configuration(name: "health")
     settings.usesProxy = false
-    (settings.address, settings.version) = (target.socket, .http11)
+    settings.address = target.socket
+    settings.version = .http11
     settings.retries.attemptsMaximum = 1
     settings.timeouts.request = timeout
     if url.scheme == .https {

@@ -87,7 +87,9 @@ private struct LoggingShowCommand: DataCommand {
   func execute(_ console: Console) async throws {
     let lines = try await options.node.with(console) { node in
       var query = MonitoringOperations.LogQuery()
-      (query.level, query.module, query.text) = (level, module, text)
+      query.level = level
+      query.module = module
+      query.text = text
       return try await node.list(MonitoringOperations.logLines, query, limit: limit)
     }
     try options.print(lines.reversed(), console) { lines in

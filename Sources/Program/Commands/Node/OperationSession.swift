@@ -90,7 +90,8 @@ final class OperationSession {
   )
     async throws -> [Item]
   {
-    var (request, items) = (request, [Item]())
+    var request = request
+    var items = [Item]()
     repeat {
       request.limit = min(limit - items.count, Request.limitMaximum)
       let page = try await call(operation, request)
@@ -236,7 +237,8 @@ final class OperationSession {
   ) async throws -> JSONValue? {
     if case .local = way { return nil }
     if way == nil, let url = options.url { way = .remote(try options.client(of: url, console, on: group)) }
-    var (lastSeen, isWaiting) = (time.monotonic, false)
+    var lastSeen = time.monotonic
+    var isWaiting = false
     while true {
       if let client = try client(for: route) {
         do {
@@ -277,7 +279,8 @@ final class OperationSession {
 
   /// The time for which a node without a socket may still open one.
   private func patience(for route: OperationRoute) async throws -> Duration {
-    let (files, data) = (LocalFileSystem(), try dataPath())
+    let files = LocalFileSystem()
+    let data = try dataPath()
     let path = data / DataDirectory.lockName
     if (try? ClusterDirectory(in: data).exists) == true {
       // A restart gives up the lock, but the process lives on. One look could fall into the moment in which the process is replaced.
@@ -294,7 +297,8 @@ final class OperationSession {
   }
 
   private func namesLivingProcess(_ lock: FilePath) -> Bool {
-    let (files, own) = (LocalFileSystem(), LockHolder.current(time: time))
+    let files = LocalFileSystem()
+    let own = LockHolder.current(time: time)
     guard let text = try? files.contents(of: lock, bytesMaximum: LockHolder.textBytesMaximum),
       let holder = LockHolder(parsing: text), holder.host == own.host, holder.processID != own.processID
     else { return false }
@@ -347,7 +351,9 @@ final class OperationSession {
   ///
   /// - Parameter stopsOnInterrupt: makes Ctrl-C stop the job. A second Ctrl-C only ends this process.
   func wait(for started: Job, stopsOnInterrupt: Bool) async throws -> Job {
-    var (job, warnings, isStopping) = (started, 0, false)
+    var job = started
+    var warnings = 0
+    var isStopping = false
     var display: (step: String, reporter: ProgressReporter)?
     if stopsOnInterrupt { Interruption.catchOnce() }
     defer {

@@ -40,7 +40,8 @@ struct ProjectionNewCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let (file, files) = (try DeclarationFile(path: name + ".sql"), LocalFileSystem())
+    let file = try DeclarationFile(path: name + ".sql")
+    let files = LocalFileSystem()
     let projection = try await file.reporting(to: console) { try Declaration.checked(name: name) }
     try DeclarationFile.requireAvailable(name)
     if try files.exists(FilePath(file.path)) {
@@ -135,7 +136,8 @@ extension DeclarationFile {
   {
     try Self.requireAvailable(name)
     let text = try read()
-    var (samples, compacted) = ([TopicName: EventSample](), Set<TopicName>())
+    var samples = [TopicName: EventSample]()
+    var compacted = Set<TopicName>()
     if let session {
       let existing = try await session.topicNames()
       for input in Declaration.inputs(in: text, schemas: schemas) {

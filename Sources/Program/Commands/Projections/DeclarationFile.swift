@@ -17,7 +17,8 @@ struct DeclarationFile {
       throw CommandFailure(
         .usage, "\(path) does not end in .sql", hint: "the file orders.sql declares the projection orders")
     }
-    (self.path, name) = (path, String(FilePath(path).name.dropLast(4)))
+    self.path = path
+    name = String(FilePath(path).name.dropLast(4))
   }
 
   /// Returns each declaration once. A test file stands for its declaration, so that `*.sql` can be given.

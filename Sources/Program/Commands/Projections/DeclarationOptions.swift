@@ -62,10 +62,11 @@ extension OperationSession {
         let partition = PartitionID(try TopicName(topic.topic), part.partition)
         let isCaptured = inputs.contains { $0.topic == partition.topic && $0.format == .captured }
         var request = LogAPI.Selection(topic: topic.topic, partition: part.partition)
-        (request.last, request.limit, request.undecoded) = (
-          end == .last ? perPartition : nil, perPartition, !isCaptured
-        )
-        var (latest, bytes) = (Int64.min, merged.reduce(0) { $0 + $1.stored.record.contentBytes })
+        request.last = end == .last ? perPartition : nil
+        request.limit = perPartition
+        request.undecoded = !isCaptured
+        var latest = Int64.min
+        var bytes = merged.reduce(0) { $0 + $1.stored.record.contentBytes }
         try await receive(RecordOperations.read, request) { block in
           bytes += block.count
           guard bytes <= Self.eventBytesMaximum else {

@@ -63,7 +63,9 @@ struct QueryCommand: DataCommand {
     if request.parameters.first?.contains("=") == false { request.name = request.parameters.removeFirst() }
     let now = SystemTime().wall
     request.parameters = request.parameters.map { Self.resolvingAge(in: $0, now: now) }
-    var (rows, next, state) = ([JSONValue](), String?.none, String?.none)
+    var rows = [JSONValue]()
+    var next = String?.none
+    var state = String?.none
     repeat {
       var page = request
       page.parameters =

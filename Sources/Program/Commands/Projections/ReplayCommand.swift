@@ -139,7 +139,8 @@ struct ReplayCommand: DataCommand {
   private func download(into output: FilePath, to end: ReadBound, _ session: OperationSession) async throws
     -> Int64
   {
-    var (offsets, bytes) = (Int64?.none, 0)
+    var offsets = Int64?.none
+    var bytes = 0
     try await output.writeWhole(mode: .file) { file in
       let request = ProjectionAPI.Past(projection: projections[0], asOf: end.text)
       try await session.receive(ProjectionOperations.past, request) { block in

@@ -138,7 +138,8 @@ struct RecoverCommand: DataCommand {
     let isOriginal =
       keepsDisks || [.current, .behindBackup].contains(remains.log)
       || RestoreTarget.isUnfinished(configuration.dataPath)
-    let (occupied, stores) = (try await restore.check(), try await restore.usedStores())
+    let occupied = try await restore.check()
+    let stores = try await restore.usedStores()
     if let store = stores.first, !isOriginal, !prefersBackup || remains.runningPeer != nil {
       throw CommandFailure(
         .cannotCreate, "\(store) is not empty",
@@ -256,9 +257,8 @@ struct RecoverCommand: DataCommand {
     async throws -> RecoveryOperations.Report
   {
     var request = RecoveryOperations.Request()
-    (request.backup, request.encryptionKey) = (
-      source?.last.id.description, configuration.backup.encryptionKey?.reveal()
-    )
+    request.backup = source?.last.id.description
+    request.encryptionKey = configuration.backup.encryptionKey?.reveal()
     request.location = try (options.location ?? configuration.backup.location).map(
       BackupConfiguration.absolute)
     return try await NodeOptions(configuration: options.configuration).call(

@@ -30,7 +30,8 @@ extension NodeOptions {
     _ operation: NodeOperation<Request, Response>, _ request: Request, _ console: Console,
     databaseURL: String? = nil
   ) async throws -> Response {
-    var (options, variables) = (self, console.environment)
+    var options = self
+    var variables = console.environment
     if let databaseURL { variables["DATABASE_URL"] = databaseURL }
     if configuration.file == nil {
       options.configuration.defaults = try BetterbaseEnvironment(variables).databaseFlags()

@@ -125,7 +125,8 @@ struct VolumesReindexCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let (files, data) = (LocalFileSystem(), FilePath(volume))
+    let files = LocalFileSystem()
+    let data = FilePath(volume)
     guard data.name.hasSuffix(".dat"), try files.exists(data) else {
       throw CommandFailure(
         .data, "\(data) is not the data file of a volume",

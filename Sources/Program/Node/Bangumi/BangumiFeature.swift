@@ -64,7 +64,8 @@ package struct BangumiFeature: NodeFeature {
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.bangumi
     database = try node.bangumiDatabase()
-    (hasTables, isCaptured) = (!node.servesBangumiFromMySQL, node.capturesBangumi)
+    hasTables = !node.servesBangumiFromMySQL
+    isCaptured = node.capturesBangumi
     isServedOnFollowers = node.servesBangumiOnFollowers
     policy = try configuration.policy()
     redis = try configuration.redisServer()
@@ -81,7 +82,8 @@ package struct BangumiFeature: NodeFeature {
 
   package func start(_ scope: FeatureScope) async throws {
     if !isServedOnFollowers { try await scope.waitUntilLeading() }
-    let (logger, time) = (scope.logger, scope.time)
+    let logger = scope.logger
+    let time = scope.time
     if !hasTables, let database {
       let log = scope.features.configuration == nil ? nil : try await scope.need(LogFeature.self)
       let server = try await open(database, log: log, scope)

@@ -34,7 +34,9 @@ package struct RedisServer: Sendable {
       throw CommandFailure(.configuration, "\(name) is not an address like redis://:password@host:6379/0")
     }
     address = RedisAddress(host: url.host, port: url.port)
-    (address.user, address.password, address.database) = (url.user, url.password, database)
+    address.user = url.user
+    address.password = url.password
+    address.database = database
     if url.scheme == "rediss" {
       do { tls = try TLSClientContext(TLSClientConfiguration()) } catch {
         throw CommandFailure(.configuration, "TLS for \(name) cannot be used: \(error)")
@@ -47,7 +49,8 @@ package struct RedisServer: Sendable {
       var address = address
       // A reload accepts only a valid URL.
       if let url, let current = try? ServiceURL(parsing: url.reveal(), defaultPort: address.port) {
-        (address.user, address.password) = (current.user, current.password)
+        address.user = current.user
+        address.password = current.password
       }
       return address
     }

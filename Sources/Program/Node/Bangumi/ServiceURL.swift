@@ -29,7 +29,8 @@ package struct ServiceURL: Hashable, Sendable {
     password = try Self.decoded(login[colon...].dropFirst())
     let hasPort = authority.last != "]" && authority.contains(":")
     let address = try HostPort(parsing: hasPort ? String(authority) : "\(authority):\(defaultPort)")
-    (host, port) = (address.host, address.port)
+    host = address.host
+    port = address.port
     path = parts.count > 3 ? String(parts[3].prefix { $0 != "?" }) : ""
   }
 

@@ -41,7 +41,8 @@ package struct CanalWorkerFeature: NodeFeature {
     let input: CanalWorker.Source
     let deadLetters: any DeadLetterStore
     if let kafka = configuration.kafka.source(configuration.kafka.topics, "canal", group: "go-canal", scope) {
-      (input, deadLetters) = (.debezium(kafka.messages), kafka.deadLetters)
+      input = .debezium(kafka.messages)
+      deadLetters = kafka.deadLetters
     } else {
       let log = try await scope.need(LogFeature.self)
       let readModel = try await scope.follow(try CaptureProjection())
@@ -91,7 +92,8 @@ package struct TimelineWorkerFeature: NodeFeature {
     let input: TimelineWorker.Source
     let deadLetters: any DeadLetterStore
     if let kafka = kafka.source([kafka.timelineTopic], "timeline", group: "go-timeline-worker", scope) {
-      (input, deadLetters) = (.kafka(kafka.messages), kafka.deadLetters)
+      input = .kafka(kafka.messages)
+      deadLetters = kafka.deadLetters
     } else {
       let log = try await scope.need(LogFeature.self)
       let topic = try TopicName(BangumiConfiguration.timelineTopic)
@@ -160,9 +162,8 @@ extension BangumiKafkaConfiguration {
     -> (messages: KafkaGroupSource, deadLetters: DeadLetterProducer)?
   {
     guard isEnabled else { return nil }
-    let (client, group) = (
-      cluster.client(name: worker, logger: scope.context.logger("kafka")), group ?? standard
-    )
+    let client = cluster.client(name: worker, logger: scope.context.logger("kafka"))
+    let group = group ?? standard
     return (
       KafkaGroupSource(client, group: group, topics: topics),
       DeadLetterProducer(client, topic: "\(group).dead-letters")

@@ -47,7 +47,8 @@ package struct CaptureFeature: NodeFeature {
     if configuration.isSeparate == nil { try await refuseChangeOfTopic(scope) }
     let readModel = try await scope.follow(try CaptureProjection(topic))
     try await scope.waitUntilLeading()
-    let (projection, logger) = (readModel.projection, scope.logger)
+    let projection = readModel.projection
+    let logger = scope.logger
     let topic = try log.topic(projection.topic)
     guard var settings = try configuration.capture(log: topic.id, logger: logger) else { return progress }
     settings.isPaused = try Worker.capture.pauseCheck(in: scope)

@@ -27,9 +27,9 @@ package enum Worker: String, Codable, CaseIterable, Sendable {
 
   /// Returns a function that checks whether the worker is paused. In a process without a log it never is.
   func pauseCheck(in scope: FeatureScope) throws -> @Sendable () -> Bool {
-    let (log, marker, partition) = (
-      scope.features.started(LogFeature.self), try marker, try AuditTopic.partition
-    )
+    let log = scope.features.started(LogFeature.self)
+    let marker = try marker
+    let partition = try AuditTopic.partition
     return { log?.position(of: marker, in: partition) != nil }
   }
 }

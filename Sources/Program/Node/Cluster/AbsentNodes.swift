@@ -27,7 +27,9 @@ final class AbsentNodes: Sendable {
     from replicator: any ClusterReplicator, members: [ClusterNode], of domain: DomainService<TopologyDomain>,
     _ scope: FeatureScope
   ) async throws {
-    let (status, now, before) = (replicator.status, scope.time.monotonic, absentSince.withLock { $0 })
+    let status = replicator.status
+    let now = scope.time.monotonic
+    let before = absentSince.withLock { $0 }
     let absent = status.leadership.roster.nodes.filter {
       $0.id != replicator.id && !status.connected.contains($0.id)
     }

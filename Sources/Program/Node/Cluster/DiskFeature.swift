@@ -16,7 +16,9 @@ struct DiskFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws -> LockedValue<SpaceBudget> {
-    let (data, logger, pool) = (scope.data, scope.logger, scope.loops.pool)
+    let data = scope.data
+    let logger = scope.logger
+    let pool = scope.loops.pool
     let budget = LockedValue(
       try await pool.perform { try SpaceBudget.adjustReserve(in: data, wasFull: false, logger) })
     try await pool.perform {

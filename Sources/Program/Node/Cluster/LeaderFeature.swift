@@ -37,7 +37,9 @@ struct LeaderFeature: NodeFeature {
 
   func start(_ scope: FeatureScope) async throws {
     guard let replication = try await scope.need(ReplicationFeature.self) else { return }
-    let (replicator, features, time) = (replication.replicator, scope.features, scope.time)
+    let replicator = replication.replicator
+    let features = scope.features
+    let time = scope.time
     let fitness = replication.control.fitness
     scope.health.state = .notReady(reason: "waiting for a leader")
     scope.run { for await _ in replicator.statuses { features.wakeWaiting() } }
@@ -58,7 +60,8 @@ struct LeaderFeature: NodeFeature {
           // A port is closed for a moment when its server takes it from the relay.
           scope.health.state = .notReady(reason: "starting \(name)")
         } else {
-          (lastServed, scope.health.state) = (now, .ready)
+          lastServed = now
+          scope.health.state = .ready
         }
         try await time.sleep(
           until: time.tick(in: scope.health.state == .ready ? .seconds(1) : Self.checkInterval))

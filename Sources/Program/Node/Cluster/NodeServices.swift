@@ -66,7 +66,9 @@ struct NodeServices: MemberServices {
     _ node: Roster.Node, from control: ClusterControl, reason: String, isForced: Bool,
     dismiss: () async throws -> Void
   ) async throws {
-    let (id, name, replicator) = (node.id, node.name, try control.replicator)
+    let id = node.id
+    let name = node.name
+    let replicator = try control.replicator
     // A node can be removed while the tables are unavailable.
     let domain = features.started(TopologyFeature.self)
     let members = try? await domain?.read { tables throws(DatabaseError) in

@@ -206,7 +206,8 @@ package struct ReplicationFeature: NodeFeature {
 
   private static func health(_ status: ReplicationStatus, _ membership: some ClusterMembership) -> HealthState
   {
-    let (roster, inSync) = (status.leadership.roster, status.leadership.inSync.map(\.node))
+    let roster = status.leadership.roster
+    let inSync = status.leadership.inSync.map(\.node)
     let dataNodes = roster.dataNodes
     var reasons = [
       membership.failure, status.storeFailure.map { "\(membership.engineName) is unavailable: \($0)" },

@@ -32,7 +32,8 @@ package struct SettingsFeature: NodeFeature {
   private let keys, declarations: SharedSettings
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
-    (self.node, own) = (node, SharedConfiguration(of: node))
+    self.node = node
+    own = SharedConfiguration(of: node)
     let topology = PartitionID(try TopicName(TopologyDomain.topicText), 0)
     let isJoining =
       try node.isInCluster && !LocalFileSystem().exists(node.logDirectories.log / topology.directoryName)

@@ -66,7 +66,9 @@ extension FeatureScope {
   )
     async throws -> SharedKeyStore
   {
-    let (context, logger, pool) = (context, logger, loops.pool)
+    let context = context
+    let logger = logger
+    let pool = loops.pool
     let rings: [SharedKey] =
       configuration.sync.federation.keyEncryptionKeyFile == nil ? [.access, .federation] : [.access]
     let localUser = FileIdentities.file(

@@ -165,7 +165,8 @@ package struct WormFSConfiguration: ConfigurationSection {
     let keys = file.keys
     if ownKeys.isDisjoint(with: keys) || keys.contains("files") || keys.contains("data") { return nil }
     let loaded = try schema.load(file: file)
-    let (value, disks) = (loaded.value, loaded.value.disks)
+    let value = loaded.value
+    let disks = loaded.value.disks
     var ignored = loaded.warnings.compactMap(\.key)
     if value.root != nil && value.storage.root != nil { ignored.append("storage_config.storage_root") }
     if (value.root ?? value.storage.root) != nil && !value.storage.disks.isEmpty {

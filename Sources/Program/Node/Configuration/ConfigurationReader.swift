@@ -23,7 +23,8 @@ final class ConfigurationReader: Sendable {
   /// It has the descriptor of the pipe. The prefix `VARVE_` would make it a key of the configuration.
   private static let variable = "_VARVE_CONFIGURATION"
   /// F_SETPIPE_SZ, and the size up to which any user may set it.
-  private static let (setPipeSize, pipeBytes): (Int32, Int32) = (1031, 1 << 20)
+  private static let setPipeSize: Int32 = 1031
+  private static let pipeBytes: Int32 = 1 << 20
 
   private let kept: Contents
   private let read = LockedValue(Contents())

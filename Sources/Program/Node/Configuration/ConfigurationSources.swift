@@ -22,7 +22,8 @@ package struct ConfigurationSources: Codable, Sendable {
 
   init(file: ConfigurationFile?, environment: [String: String], flags: [ConfigurationFlag]) {
     directory = Self.workingDirectory
-    (filePath, fileBytes) = (file?.path, file?.bytes ?? [])
+    filePath = file?.path
+    fileBytes = file?.bytes ?? []
     // The node's token for other nodes is no part of its configuration.
     self.environment = environment.filter {
       $0.key.hasPrefix(NodeConfiguration.environmentPrefix)

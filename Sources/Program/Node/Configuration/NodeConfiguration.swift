@@ -192,7 +192,8 @@ extension ValueFormat where Value == Int {
   /// A size that is stored as a number of bytes.
   package static func bytes(_ range: ClosedRange<Int>) -> ValueFormat {
     let sizes = ValueFormat<ByteSize>.byteSize(.bytes(range.lowerBound) ... .bytes(range.upperBound))
-    let (read, write) = (sizes.read, sizes.write)
+    let read = sizes.read
+    let write = sizes.write
     return ValueFormat(
       name: sizes.name, accepted: sizes.accepted, placeholder: sizes.placeholder, role: sizes.role,
       read: { text throws(ValueFormatError) in try read(text).bytes },
@@ -258,7 +259,10 @@ package struct ConfigurationOptions: ArgumentGroup {
       if isNew { try console.note("varve: warning: \(text)") }
     }
     var started = try load(console.environment, ConfigurationReader(kept?.started ?? [:]), warn: warn)
-    if let kept { (started.files, started.hasRestarted) = (kept, true) }
+    if let kept {
+      started.files = kept
+      started.hasRestarted = true
+    }
     for warning in started.loaded.warnings { try warn("\(warning)") }
     return started
   }

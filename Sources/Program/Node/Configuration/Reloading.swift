@@ -32,7 +32,8 @@ extension ReloadStep {
   fileprivate static func read<Value: Sendable>(_ work: @escaping @Sendable () throws -> Value) throws
     -> Value
   {
-    let (outcome, done) = (LockedValue<Result<Value, any Error>?>(nil), ThreadSemaphore())
+    let outcome = LockedValue<Result<Value, any Error>?>(nil)
+    let done = ThreadSemaphore()
     try readers.withLock { count in
       guard count < readersMaximum else {
         throw CommandFailure(
@@ -121,9 +122,9 @@ package final class SecretReloader: Sendable {
   package var hasFailed: Bool { files.hasReloadFailed }
 
   init(_ started: StartedConfiguration, _ context: NodeContext) throws {
-    (self.started, principals, logger) = (
-      started, context.provided(PrincipalTable.self).first, context.logger("node")
-    )
+    self.started = started
+    principals = context.provided(PrincipalTable.self).first
+    logger = context.logger("node")
     kept = LockedValue(started.files)
     // The process has reloaded its secrets before it restarted as a follower.
     if started.files.reloaded != started.files.started {
@@ -173,7 +174,8 @@ package final class SecretReloader: Sendable {
   }
 
   private func apply(_ loaded: LoadedConfiguration<NodeConfiguration>) throws -> [String] {
-    let (running, wanted) = (started.value, loaded.value)
+    let running = started.value
+    let wanted = loaded.value
     let tokens = try wanted.access.access().principals.all
     try wanted.checkSecrets()
     let changed = try keysThatNeedRestart(loaded)
@@ -208,7 +210,8 @@ package final class SecretReloader: Sendable {
       }
       return values
     }
-    let (old, new) = (try values(started.loaded), try values(loaded))
+    let old = try values(started.loaded)
+    let new = try values(loaded)
     return Set(old.keys).union(new.keys).filter { old[$0] != new[$0] && !$0.hasPrefix(Self.tokensKey) }
   }
 

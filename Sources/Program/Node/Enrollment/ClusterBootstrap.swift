@@ -39,7 +39,9 @@ package struct ClusterBootstrap: Sendable {
     guard let own = nodes.first(where: { $0.name == configuration.cluster.nodeName }) else {
       throw CommandFailure(.configuration, "cluster.node must be a name in cluster.bootstrap.nodes")
     }
-    (self.configuration, self.settings, self.own) = (configuration, settings, own)
+    self.configuration = configuration
+    self.settings = settings
+    self.own = own
     others = nodes.filter { $0.name != own.name }
     port = try BootstrapPort(secret)
   }

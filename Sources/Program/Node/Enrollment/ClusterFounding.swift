@@ -30,7 +30,9 @@ package struct ClusterFounding: Sendable {
 
   /// - Parameter isForKafka: true if the log of the new cluster is about to move to a Kafka cluster, so that it needs no etcd.
   package init(_ configuration: NodeConfiguration, on loop: EventLoop, isForKafka: Bool = false) {
-    (self.configuration, self.loop, self.isForKafka) = (configuration, loop, isForKafka)
+    self.configuration = configuration
+    self.loop = loop
+    self.isForKafka = isForKafka
     current = ClusterDirectory(in: configuration.dataPath)
     unfinished = ClusterDirectory(unfinishedIn: configuration.dataPath)
   }
@@ -67,7 +69,8 @@ package struct ClusterFounding: Sendable {
       try await closeLogCleanly()
       if try unfinished.exists { try files.removeTree(unfinished.path) }
       try files.createDirectories(unfinished.path)
-      let (cluster, generation) = (UUID.random(), UUID.random())
+      let cluster = UUID.random()
+      let generation = UUID.random()
       let record = try ReplicaRecord(
         adopting: current.log, cluster: cluster, generation: generation, files: files)
       try unfinished.store(key.seed, as: .key)
@@ -126,7 +129,8 @@ package struct ClusterFounding: Sendable {
 
   package func recover() async throws {
     try await DataDirectory.withLock(of: current.data) {
-      let (node, known) = (try current.node(), try current.leadership())
+      let node = try current.node()
+      let known = try current.leadership()
       let stored = try ReplicaRecord.read(in: current.log, files: files)
 
       let epoch = max(stored?.epoch ?? 0, known.epoch)
@@ -190,7 +194,8 @@ package struct ClusterFounding: Sendable {
     at address: IPAddress,
     in directory: ClusterDirectory
   ) async throws {
-    let (node, options) = (roster.nodes[0], configuration.cluster.etcd)
+    let node = roster.nodes[0]
+    let options = configuration.cluster.etcd
     var value = Leadership(
       founder: Leadership.Member(replica: record.replica, node: node.id), generation: record.generation,
       epoch: epoch,

@@ -56,7 +56,8 @@ package struct ClusterJoin: Sendable {
     return try await DataDirectory.withLock(of: configuration.dataPath) {
       var message = JoinRequest()
       message.replaces = replaces
-      (message.node, message.formerID) = (node.entry, try formerID()?.description ?? "")
+      message.node = node.entry
+      message.formerID = try formerID()?.description ?? ""
       try files.createDirectories(unfinished.path)
       try unfinished.store(key.seed, as: .key)
       let response = try await ask(message, as: isRepeated ? [key, token.key] : [token.key], from: address)

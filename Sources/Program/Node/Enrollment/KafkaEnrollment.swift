@@ -41,9 +41,8 @@ struct KafkaEnrollment: Sendable {
   /// Nil if there is nothing to do.
   init?(_ configuration: NodeConfiguration) throws {
     self.configuration = configuration
-    (current, unfinished) = (
-      ClusterDirectory(in: configuration.dataPath), ClusterDirectory(unfinishedIn: configuration.dataPath)
-    )
+    current = ClusterDirectory(in: configuration.dataPath)
+    unfinished = ClusterDirectory(unfinishedIn: configuration.dataPath)
     if try standing() == .member { return nil }
   }
 
@@ -122,7 +121,8 @@ struct KafkaEnrollment: Sendable {
     }
     return try await kafka.withLeaderTopic { follower in
       if try current.exists { return try await adopt(follower.installation) }
-      var (heartbeats, heard): (Int, MonotonicInstant?) = (0, nil)
+      var heartbeats: Int = 0
+      var heard: MonotonicInstant? = nil
       let began = time.monotonic
       while !ClusterBootstrap.isAskedToStop {
         let now = time.monotonic
@@ -183,7 +183,8 @@ struct KafkaEnrollment: Sendable {
 
   private func join(_ installation: Installation, _ kafka: KafkaLog, on loop: EventLoop) async throws -> Bool
   {
-    let (value, invitation) = (installation.leadership, try Ed25519.PrivateKey())
+    let value = installation.leadership
+    let invitation = try Ed25519.PrivateKey()
     let received = try keys(of: installation)
     // The heartbeat may be that of a node that is admitting itself.
     guard await runningNode(in: value.roster, on: loop) != nil else {
@@ -226,7 +227,8 @@ struct KafkaEnrollment: Sendable {
         roster: Roster(name: configuration.files.cluster, nodes: [node]))
       try JoinFiles(unfinished).createKeys(for: configuration)
       try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
-      let (cluster, created) = (UUID.random(), try JoinFiles(unfinished).collectForKafka())
+      let cluster = UUID.random()
+      let created = try JoinFiles(unfinished).collectForKafka()
       let installation = Installation(
         cluster: cluster, phase: .open, leadership: value, began: time.wall,
         sealedKeys: try configuration.sealedKeys().seal(created, of: cluster))
@@ -257,7 +259,8 @@ struct KafkaEnrollment: Sendable {
       try JoinFiles(unfinished).storeFromKafka(received)
       new.leadership.roster.nodes.append(node)
       new.leadership.leader = Leadership.Member(replica: .zero, node: node.id)
-      (new.leadership.inSync, new.leadership.version) = ([new.leadership.leader], new.leadership.version + 1)
+      new.leadership.inSync = [new.leadership.leader]
+      new.leadership.version = new.leadership.version + 1
       try await transfer.commit(new)
       return new
     }

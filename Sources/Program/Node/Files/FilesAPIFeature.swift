@@ -99,7 +99,8 @@ struct MountsFeature: NodeFeature {
     let service = try await scope.need(FilesFeature.self).service
     for directory in directories {
       let client = service.connect(as: UUID.random())
-      let (user, root) = (Caller.process, try await client.attributes(of: .root))
+      let user = Caller.process
+      let root = try await client.attributes(of: .root)
       // Nobody else may use the mount of a user other than root.
       if (try? Permissions.check(.changeNames, of: root, for: user)) == nil {
         scope.logger.warning(

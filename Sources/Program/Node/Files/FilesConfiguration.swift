@@ -174,9 +174,12 @@ package struct FilesConfiguration: ConfigurationSection {
     service.deletedFilesKept = deletedFilesKept
     service.owner = .process
     service.owner.needsCheck = false
-    (service.checkpointInterval, service.gracePeriod) = (checkpointInterval, lease)
-    (service.scrub.interval, service.scrub.quickInterval) = (scrub.interval, scrub.quickInterval)
-    (service.scrub.bytesPerSecond, service.scrub.stripesPerSecond) = (scrub.rate, scrub.stripesPerSecond)
+    service.checkpointInterval = checkpointInterval
+    service.gracePeriod = lease
+    service.scrub.interval = scrub.interval
+    service.scrub.quickInterval = scrub.quickInterval
+    service.scrub.bytesPerSecond = scrub.rate
+    service.scrub.stripesPerSecond = scrub.stripesPerSecond
     service.rebuildDelay = rebuildDelay
     return service
   }

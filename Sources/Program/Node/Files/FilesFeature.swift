@@ -53,7 +53,8 @@ package struct FilesFeature: NodeFeature {
   }
 
   package func start(_ scope: FeatureScope) async throws -> Running {
-    let (logger, time) = (scope.logger, scope.time)
+    let logger = scope.logger
+    let time = scope.time
     let log = try await scope.need(LogFeature.self)
     let shared = try await scope.need(SettingsFeature.self)
     let cluster = try await scope.open(try TopologyDomain())
@@ -69,7 +70,8 @@ package struct FilesFeature: NodeFeature {
       scope.features.isInCluster
       ? try await openClusterDisks(cluster, namespace, scope)
       : try await openOwnDisks(cluster, namespace, beside: log, scope)
-    let (disks, chunks) = (storage.disks, storage.disks.chunks)
+    let disks = storage.disks
+    let chunks = storage.disks.chunks
     let user = Caller.process
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: user.user, group: user.group))
     var settings = try configuration.service()
@@ -110,7 +112,8 @@ package struct FilesFeature: NodeFeature {
       scope.spawn { await Rebuilder(service).run() }
     }
     scope.reportHealth {
-      let (problems, disks) = (await administrator.problems(), chunks.diskStatistics)
+      let problems = await administrator.problems()
+      let disks = chunks.diskStatistics
       if disks.online == 0 { return .notReady(reason: "all \(disks.offline) disks are offline") }
       return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
     }

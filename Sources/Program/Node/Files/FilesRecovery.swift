@@ -26,10 +26,8 @@ package struct FilesRecovery {
 
     var configuration = configuration
     configuration.files.adoptsDisks = true
-    let (paths, storage) = (
-      try configuration.files.diskSettings(data: configuration.dataPath).paths,
-      try ReadModelStorage(configuration)
-    )
+    let paths = try configuration.files.diskSettings(data: configuration.dataPath).paths
+    let storage = try ReadModelStorage(configuration)
     try await DiskSettings.checkOutsideCluster(paths)
     return try await Features.with(configuration) { features in
       try await DiskSettings.checkUnused(paths)

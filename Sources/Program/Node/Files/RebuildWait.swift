@@ -37,7 +37,8 @@ final class RebuildWait: Sendable {
   }
 
   private func isNeeded(for disks: DiskSettings, _ scope: FeatureScope) async throws -> Bool {
-    let (empty, epoch) = (try await disks.countEmpty(), ClusterDirectory(in: scope.data).chunkEpoch)
+    let empty = try await disks.countEmpty()
+    let epoch = ClusterDirectory(in: scope.data).chunkEpoch
     return try await scope.loops.pool.perform { [files, file] in
       if try files.exists(file) { return true }
       // A node that has kept its data directory and some of its disks has only gained or lost a disk.

@@ -21,7 +21,8 @@ package struct KafkaFeature: NodeFeature {
   private let peers: KafkaPeers
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
-    (configuration, anonymous) = (node.kafka, node.kafka.anonymousPermission(node.access))
+    configuration = node.kafka
+    anonymous = node.kafka.anonymousPermission(node.access)
     server = try node.kafkaServer(tls: try context.tls(of: .kafka, in: node, applicationProtocols: []))
     peers = KafkaPeers(context)
   }

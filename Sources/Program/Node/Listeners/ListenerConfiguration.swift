@@ -169,8 +169,12 @@ extension NodeConfiguration {
     switch port {
     // These APIs exist for the apps of other sites, and a browser never adds their credentials by itself.
     case .sync, .bangumi: return nil
-    case .admin: (pages.hosts, pages.hostsKey) = (console.hosts, "console.hosts")
-    case .tables: (pages.origins, pages.hostsKey) = (projections.http.origins, "projections.http.origins")
+    case .admin:
+      pages.hosts = console.hosts
+      pages.hostsKey = "console.hosts"
+    case .tables:
+      pages.origins = projections.http.origins
+      pages.hostsKey = "projections.http.origins"
     case .grpc, .kafka, .webdav: break
     }
     return pages

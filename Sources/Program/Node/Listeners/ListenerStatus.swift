@@ -25,7 +25,8 @@ package struct ListenerStatus: Sendable {
 
   package func at(_ addresses: [SocketAddress], isEncrypted: Bool) -> ListenerStatus {
     var open = self
-    (open.addresses, open.isEncrypted) = (addresses, isEncrypted)
+    open.addresses = addresses
+    open.isEncrypted = isEncrypted
     return open
   }
 

@@ -12,7 +12,8 @@ struct ConfiguredTopics: Sendable {
   /// Gives the topics the settings that have changed. The other settings stay, because a client may have altered them.
   func apply(_ change: SharedSettings.Change) async throws -> [String: SharedSettings.Refusal] {
     let all = SharedConfiguration(change.all)
-    let (entries, defaults) = (all.topics, try all.topicDefaults)
+    let entries = all.topics
+    let defaults = try all.topicDefaults
     var refusals: [String: SharedSettings.Refusal] = [:]
     for (text, changed) in SharedConfiguration(change.changed).topics.sorted(by: { $0.key < $1.key })
     where text != "*" {
@@ -29,7 +30,8 @@ struct ConfiguredTopics: Sendable {
   /// Creates the listed topics that are missing, and alters none.
   func createMissing(of inForce: SharedConfiguration) async throws {
     for (text, entry) in inForce.topics.sorted(by: { $0.key < $1.key }) where text != "*" {
-      let (name, change) = (try TopicName(text), try TopicChange(texts: entry))
+      let name = try TopicName(text)
+      let change = try TopicChange(texts: entry)
       guard log.hasTopic(name) else {
         _ = try await attempt(on: name) { try await create(name, change, log.topicDefaults) }
         continue

@@ -27,7 +27,8 @@ struct GRPCFeature: NodeFeature {
   func start(_ scope: FeatureScope) async throws {
     // A node that is still copying the log leaves its clients to the relay.
     try await scope.standBy { scope.features.hasCaughtUp || scope.mayLead }
-    let (log, principals) = (try await scope.need(LogFeature.self), try await scope.need(AccessFeature.self))
+    let log = try await scope.need(LogFeature.self)
+    let principals = try await scope.need(AccessFeature.self)
     var logService = LogRPCService.Configuration()
     logService.access = principals.rules
     logService.providerRights = { try await principals.lookup(ofToken: $0)(principals.rules) }

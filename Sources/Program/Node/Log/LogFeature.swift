@@ -32,11 +32,13 @@ package struct LogFeature: NodeFeature {
     let logger = context.logger("log")
     configuration.remote = engine.remoteRecords(logger: logger)
     if !node.eventLog.kafka.externalTopics.isEmpty {
-      let kafka = configuration.remote as? KafkaRecords ?? KafkaRecords(node.eventLog.kafka.log(logger: logger))
+      let kafka =
+        configuration.remote as? KafkaRecords ?? KafkaRecords(node.eventLog.kafka.log(logger: logger))
       configuration.remote = kafka
       configuration.externalTopics = kafka.externalTopics
     }
-    (reserved, scrub) = (node.reservedNames, node.eventLog.scrub)
+    reserved = node.reservedNames
+    scrub = node.eventLog.scrub
     cluster = node.isInCluster ? ClusterDirectory(in: node.dataPath) : nil
   }
 

@@ -297,7 +297,8 @@ extension TopicChange {
 extension ValueFormat where Value: Hashable {
   /// Accepts a word for no limit besides the values of this format.
   func orUnlimited(_ word: String) -> ValueFormat<Limit<Value>> {
-    let (read, write) = (read, write)
+    let read = read
+    let write = write
     return ValueFormat<Limit<Value>>(
       name: name, accepted: "\(accepted), or \(word)", placeholder: placeholder, role: role,
       read: { text throws(ValueFormatError) in text == word ? .unlimited : .amount(try read(text)) },

@@ -19,7 +19,8 @@ package struct UnfinishedImport {
   /// Nil for the position of another consumer.
   package init?(_ position: ConsumerPosition) {
     guard position.name.text.hasPrefix(Self.consumerPrefix) else { return nil }
-    (topic, consumer) = (position.partition.topic, position.name)
+    topic = position.partition.topic
+    consumer = position.name
   }
 
   package var text: String {

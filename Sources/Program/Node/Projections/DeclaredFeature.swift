@@ -56,9 +56,8 @@ package struct DeclaredFeature: NodeFeature {
   }
 
   package func start(_ scope: FeatureScope) async throws -> Running {
-    let (log, engine) = (
-      try await scope.need(LogFeature.self), try await scope.need(ProjectionsFeature.self).engine
-    )
+    let log = try await scope.need(LogFeature.self)
+    let engine = try await scope.need(ProjectionsFeature.self).engine
     try await scope.waitForLog()
     var settings = settings
     if let buildFailures {

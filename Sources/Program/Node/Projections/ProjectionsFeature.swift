@@ -132,7 +132,8 @@ extension FeatureScope {
   )
     async throws -> Opened
   {
-    let (name, projections) = (projection.name, try await need(ProjectionsFeature.self))
+    let name = projection.name
+    let projections = try await need(ProjectionsFeature.self)
     @Sendable func postponement(for error: any Error) -> Postponement {
       Postponement(
         reason: projections.describe(error, of: name), cause: error, isPermanent: Self.isPermanent(error))

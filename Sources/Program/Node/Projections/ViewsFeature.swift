@@ -30,7 +30,8 @@ struct ViewsFeature: NodeFeature {
 
   func start(_ scope: FeatureScope) async throws {
     let log = try await scope.need(LogFeature.self)
-    let (engine, logger) = (try await scope.need(ProjectionsFeature.self).engine, scope.logger)
+    let engine = try await scope.need(ProjectionsFeature.self).engine
+    let logger = scope.logger
     let publishers = changes.map { ViewPublisher($0, in: engine, log: log, time: scope.time, logger: logger) }
     let catalogue = CompiledRegistry(engine, changes: publishers, on: scope.loops.next()) {
       try Features.projections

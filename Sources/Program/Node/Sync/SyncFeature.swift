@@ -85,7 +85,9 @@ package struct SyncFeature: NodeFeature {
     replicator.withLock { $0 = replication?.replicator }
     let fitness = replication?.control.fitness
     try await cluster?.proposals.connect(spaces, scope) { fitness?.lacksDatabase == true }
-    let (logger, time, fileSystem) = (scope.logger, scope.time, scope.context.fileSystem)
+    let logger = scope.logger
+    let time = scope.time
+    let fileSystem = scope.context.fileSystem
     var limits = ConnectionHub.Configuration()
     limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum
     limits.connection.outputFrames = configuration.waitingFramesMaximum

@@ -65,7 +65,8 @@ struct TablesHTTPFeature: NodeFeature {
     // A node that is still copying the log leaves its clients to the relay.
     try await scope.standBy { scope.features.hasCaughtUp || scope.mayLead }
     let service = try await scope.need(QueriesFeature.self)
-    let (log, principals) = (try await scope.need(LogFeature.self), try await scope.need(AccessFeature.self))
+    let log = try await scope.need(LogFeature.self)
+    let principals = try await scope.need(AccessFeature.self)
     let handler = TablesHandler(
       service, log: log, origins: origins, pages: try await scope.need(SettingsFeature.self).folder.path,
       server: http.name, metrics: scope.metrics, logger: scope.logger,

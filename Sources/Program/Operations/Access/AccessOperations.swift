@@ -36,7 +36,10 @@ package enum AccessOperations {
     package let gids: [UInt32]
 
     package init(right: Right, uid: UInt32, gid: UInt32?, gids: [UInt32]) {
-      (self.right, self.uid, self.gid, self.gids) = (right, uid, gid, gids)
+      self.right = right
+      self.uid = uid
+      self.gid = gid
+      self.gids = gids
     }
   }
 
@@ -285,7 +288,8 @@ extension Principal {
     if let user = request.files {
       files = Files(user.right.permission, user: user.uid, group: user.gid ?? user.uid, groups: user.gids)
     }
-    (certificate, subject) = (request.certificate ?? certificate, request.subject ?? subject)
+    certificate = request.certificate ?? certificate
+    subject = request.subject ?? subject
   }
 
   /// The place of a principal that is not in the log.
@@ -302,7 +306,8 @@ extension AccessOperations.Entry {
       case .log: .log
       }
     right = AccessOperations.Right(principal.permission)
-    (topics, groups) = (principal.topics ?? [], principal.groups ?? [])
+    topics = principal.topics ?? []
+    groups = principal.groups ?? []
     projections = principal.projections.rights
     transactionalIds = principal.transactionalIDs ?? []
     servers = principal.servers ?? []
@@ -310,10 +315,11 @@ extension AccessOperations.Entry {
       AccessOperations.FileRights(
         right: AccessOperations.Right($0.permission), uid: $0.user, gid: $0.group, gids: $0.groups)
     }
-    (certificate, subject) = (principal.certificate, principal.subject)
-    (addedBy, addedAt) = (
-      stored?.addedBy,
-      stored.flatMap { Timestamp(seconds: $0.addedAt / 1000, nanoseconds: $0.addedAt % 1000 * 1_000_000) }
-    )
+    certificate = principal.certificate
+    subject = principal.subject
+    addedBy = stored?.addedBy
+    addedAt = stored.flatMap {
+      Timestamp(seconds: $0.addedAt / 1000, nanoseconds: $0.addedAt % 1000 * 1_000_000)
+    }
   }
 }

@@ -57,7 +57,9 @@ struct BackupFeature: NodeFeature {
       state.schedule.withLock { $0.setInterval(interval, at: state.now) }
       guard state.isDue, scope.features.firstOnStandby == nil else { return }
       var request = BackupOperations.Request()
-      (request.location, request.keep, request.scheduled) = (state.location, try inForce?.backupsKept, true)
+      request.location = state.location
+      request.keep = try inForce?.backupsKept
+      request.scheduled = true
       guard let job = try await Self.run(request, on: node, api) else { return }
       for warning in job.warnings { scope.logger.warning("backup warning", ["cause": .string(warning)]) }
       guard let problem = job.problem else { return }
@@ -103,7 +105,10 @@ final class BackupState: Sendable {
   fileprivate init(
     in data: FilePath, location: String?, announcements: PeerMethod<ByteBuffer, Bool>, time: any TimeSource
   ) {
-    (self.data, self.location, self.announcements, self.time) = (data, location, announcements, time)
+    self.data = data
+    self.location = location
+    self.announcements = announcements
+    self.time = time
     // Without a valid file, the next backup is due at once.
     let last = (try? LocalFileSystem().contents(of: data / LastBackup.fileName, bytesMaximum: 8192)).flatMap(
       LastBackup.init(parsing:))
@@ -152,7 +157,8 @@ final class BackupState: Sendable {
     _ request: BackupOperations.Request, of node: OperatedNode, to repository: BackupRepository,
     _ options: BackupWriter.Options
   ) async throws -> Manifest {
-    let (target, before) = (request.location ?? location ?? repository.location, schedule.withLock { $0 })
+    let target = request.location ?? location ?? repository.location
+    let before = schedule.withLock { $0 }
     let isRegular = isRegular(target)
     let previous = before.last?.location == target ? before.last : nil
     let backup = try await NodeBackup(of: node)
@@ -220,7 +226,8 @@ package enum BackupOperations {
         throw CommandFailure(.usage, "the location must be an absolute path or s3://BUCKET/FOLDER")
       }
       var options = BackupWriter.Options()
-      (options.bytesPerSecond, options.isFull) = (bytesPerSecond ?? configuration.rate, full)
+      options.bytesPerSecond = bytesPerSecond ?? configuration.rate
+      options.isFull = full
       var configuration = configuration
       if let encryptionKey { configuration.encryptionKey = Secret(encryptionKey) }
       return try await observer.withDeadline(SystemTime()) { [configuration, options] observer in
@@ -258,10 +265,11 @@ package enum BackupOperations {
     package var node: String?
 
     package init(_ manifest: Manifest) {
-      (id, time, source) = (
-        "\(manifest.id)", Timestamp(nanoseconds: manifest.time * 1_000_000), "\(manifest.source)"
-      )
-      (bytes, copiedBytes) = (manifest.entries.reduce(0) { $0 + $1.bytes }, manifest.copiedBytes)
+      id = "\(manifest.id)"
+      time = Timestamp(nanoseconds: manifest.time * 1_000_000)
+      source = "\(manifest.source)"
+      bytes = manifest.entries.reduce(0) { $0 + $1.bytes }
+      copiedBytes = manifest.copiedBytes
       complete = manifest.omissions.isEmpty
     }
   }

@@ -52,7 +52,9 @@ struct BlobBackup {
   private func list() async throws -> [Blob] {
     try await spaces.read { tables throws(DatabaseError) in
       let queries = SyncQueries(tables)
-      var (blobs, lastSpace, lastPurge) = ([Blob](), SpaceID?.none, PendingPurge?.none)
+      var blobs = [Blob]()
+      var lastSpace = SpaceID?.none
+      var lastPurge = PendingPurge?.none
       while case let page = try await queries.spaces(after: lastSpace), !page.isEmpty {
         for space in page {
           var last: StoredFile?
@@ -97,7 +99,8 @@ struct BlobBackup {
 
   func restore(_ source: RestoreSource) async throws {
     guard source.last.hasBlobs else { return }
-    let (blobs, entries) = (try await list().filter { $0.file != nil }, source.entries(of: .blob))
+    let blobs = try await list().filter { $0.file != nil }
+    let entries = source.entries(of: .blob)
     if blobs.isEmpty { return }
     guard let store else {
       return try source.lose("the sync server's blobs: sync.blobs.store must be disk or s3")
@@ -122,7 +125,8 @@ struct BlobBackup {
   func restoreMissing(from source: RestoreSource?) async throws -> (restored: Int, lost: Int) {
     guard let store else { return (0, 0) }
     let entries = source?.entries(of: .blob) ?? [:]
-    var (restored, lost) = (0, 0)
+    var restored = 0
+    var lost = 0
     for blob in try await list() {
       guard let size = blob.file?.size, try await store.content(of: blob.name)?.bytes != size else {
         continue

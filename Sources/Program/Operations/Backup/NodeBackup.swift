@@ -35,7 +35,8 @@ struct NodeBackup {
   private let files = LocalFileSystem()
 
   init(of node: OperatedNode) async throws {
-    (self.node, log) = (node, try await node.log())
+    self.node = node
+    log = try await node.log()
     if log.hasTopic(try NamespaceDomain().topic) {
       guard FilesFeature.isEnabled(in: node.configuration) else {
         throw CommandFailure(

@@ -40,7 +40,8 @@ package enum BangumiOperations {
     "bangumi import", .post, "/bangumi/import", right: .node, "Replace tables with those of SQL dumps.",
     example: Import(database: defaultDatabase), kind: .readsLines, subject: ["database"]
   ) { (request, call) -> Imported in
-    let (node, database) = (call.node, request.database ?? defaultDatabase)
+    let node = call.node
+    let database = request.database ?? defaultDatabase
     guard (1...64).contains(database.utf8.count) else {
       throw CommandFailure(.usage, "database must have 1 to 64 bytes")
     }
@@ -126,9 +127,11 @@ package enum BangumiOperations {
           "to take over without the check, remove canal from the configuration, restart the node, and use --accept-loss"
       )
     }
-    let (service, log) = (try await catalogue().service(call, mayCreate: true), try await node.log())
+    let service = try await catalogue().service(call, mayCreate: true)
+    let log = try await node.log()
     if let refusal = service.refusal { throw refusal }
-    let (partition, loop) = (try log.topic(service.domain.topic).partitions[0], node.loop)
+    let partition = try log.topic(service.domain.topic).partitions[0]
+    let loop = node.loop
     try await service.withCommandsPaused {
       try await loop.run {
         try await MySQLCapture.abandonSource(of: partition, in: log, on: loop, time: SystemTime())
@@ -150,7 +153,8 @@ package enum BangumiOperations {
     "bangumi export", .get, "/bangumi/export", right: .node, "Export the tables as SQL for a MySQL server.",
     example: Export(tables: ["chii_subjects"]), kind: .writesLines
   ) { (request, call) -> Nothing in
-    let (tables, output) = (request.tables, SQLOutput(call))
+    let tables = request.tables
+    let output = SQLOutput(call)
     let others = tables.filter { $0 != TimelineExport.table }
     let hasCatalogue = tables.isEmpty || !others.isEmpty
     let hasTimeline = tables.isEmpty || others != tables
@@ -247,7 +251,8 @@ private struct ReceivedDumps: Sendable {
   /// Receives the rest of the request. Throws if a dump is cut off.
   init(beginningWith first: ByteBuffer, _ call: NodeCall) async throws {
     spool = try await Spool(in: call.node.dataPath, call.node)
-    var (next, frame) = (Optional(first), DumpFrame())
+    var next = Optional(first)
+    var frame = DumpFrame()
     while var lines = next {
       var block = ByteBuffer()
       while let line = lines.takeLine() {

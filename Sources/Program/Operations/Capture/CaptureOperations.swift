@@ -47,7 +47,10 @@ package enum CaptureOperations {
     let tables: [String]
     let confirmed: Bool
 
-    package init(tables: [String], confirmed: Bool) { (self.tables, self.confirmed) = (tables, confirmed) }
+    package init(tables: [String], confirmed: Bool) {
+      self.tables = tables
+      self.confirmed = confirmed
+    }
   }
 
   package static let status = NodeOperation(

@@ -65,7 +65,8 @@ package enum WorkerOperations {
     if let key = keyToEnable(request.worker, in: call.node.configuration) {
       throw CommandFailure(.configuration, "\(request.worker.rawValue) is off", hint: "set \(key)")
     }
-    let (log, partition) = (try await call.node.log(), try AuditTopic.partition)
+    let log = try await call.node.log()
+    let partition = try AuditTopic.partition
     try await log.commit(
       try request.worker.marker, partition, position: try log.partition(partition).extent(.durable).end)
     return Nothing()
@@ -77,7 +78,8 @@ package enum WorkerOperations {
     example: WorkerName(.timeline)
   ) { (request, call) -> Nothing in
     if let refusal = call.node.notLeader { throw refusal }
-    let (log, marker) = (try await call.node.log(), try request.worker.marker)
+    let log = try await call.node.log()
+    let marker = try request.worker.marker
     if log.position(of: marker, in: try AuditTopic.partition) != nil { try await log.removeConsumer(marker) }
     return Nothing()
   }
@@ -93,7 +95,8 @@ package enum WorkerOperations {
     "Give a worker its dead letters again. Those that fail again become new letters.",
     example: WorkerName(.timeline), kind: .job
   ) { (request, call) -> Retry in
-    let (features, worker) = (try call.node.requireRunning(), request.worker)
+    let features = try call.node.requireRunning()
+    let worker = request.worker
     if let refusal = call.node.notLeader { throw refusal }
     let log = try await call.node.log()
     let status = try status(of: worker, features, log, call.node.configuration)
@@ -105,7 +108,8 @@ package enum WorkerOperations {
     }
     var result = Retry()
     if status.deadLetters == 0 { return result }
-    let (letters, consumer) = (try log.partition(PartitionID(topic, 0)), try ConsumerName(worker.consumer))
+    let letters = try log.partition(PartitionID(topic, 0))
+    let consumer = try ConsumerName(worker.consumer)
     let extent = letters.extent()
     let first = max(extent.first, log.position(of: consumer, in: letters.id)?.position ?? .zero)
     let progress = call.progress(
@@ -187,7 +191,8 @@ package enum WorkerOperations {
       switch features.context.health.component(worker.rawValue).state {
       case .ready: break
       case .degraded(let reason), .notReady(let reason), .failed(let reason):
-        (status.state, status.reason) = (.waiting, reason)
+        status.state = .waiting
+        status.reason = reason
       }
     }
     if let capture, capture.lastChange > 0 {
@@ -199,14 +204,11 @@ package enum WorkerOperations {
     case .capture:
       return status
     case .canal:
-      (topic, letters) = (
-        "canal", BangumiConfiguration.canalDeadLetterTopic
-      )
+      topic = "canal"
+      letters = BangumiConfiguration.canalDeadLetterTopic
     case .timeline:
-      (topic, letters) = (
-        BangumiConfiguration.timelineTopic,
-        BangumiConfiguration.timelineDeadLetterTopic
-      )
+      topic = BangumiConfiguration.timelineTopic
+      letters = BangumiConfiguration.timelineDeadLetterTopic
     }
     if configuration.bangumi.kafka.isEnabled { return status }
     let consumer = try ConsumerName(worker.consumer)
@@ -217,15 +219,14 @@ package enum WorkerOperations {
         throw error
       }
       return partitions.reduce(0) { sum, partition in
-        let (extent, position) = (
-          partition.extent(), log.position(of: consumer, in: partition.id)?.position ?? .zero
-        )
+        let extent = partition.extent()
+        let position = log.position(of: consumer, in: partition.id)?.position ?? .zero
         return sum + max(0, extent.end.value - max(extent.first, position).value)
       }
     }
-    (status.backlog, status.deadLetters, status.deadLetterTopic) = (
-      try unread(topic), try unread(letters), letters
-    )
+    status.backlog = try unread(topic)
+    status.deadLetters = try unread(letters)
+    status.deadLetterTopic = letters
     return status
   }
 }

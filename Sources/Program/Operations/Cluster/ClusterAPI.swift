@@ -15,7 +15,9 @@ package enum ClusterAPI {
     package var nodeName: String?
 
     package init(name: String, dataShards: Int? = nil, parityShards: Int? = nil, stripeBytes: Int? = nil) {
-      (self.name, self.dataShards, self.parityShards) = (name, dataShards, parityShards)
+      self.name = name
+      self.dataShards = dataShards
+      self.parityShards = parityShards
       self.stripeBytes = stripeBytes
     }
   }
@@ -45,7 +47,9 @@ package enum ClusterAPI {
     package var failureDomain: String?
 
     package init(node: String, name: String? = nil, failureDomain: String? = nil) {
-      (self.node, self.name, self.failureDomain) = (node, name, failureDomain)
+      self.node = node
+      self.name = name
+      self.failureDomain = failureDomain
     }
   }
 
@@ -54,7 +58,8 @@ package enum ClusterAPI {
     package var reason: String?
 
     package init(node: String, reason: String? = nil) {
-      (self.node, self.reason) = (node, reason)
+      self.node = node
+      self.reason = reason
     }
   }
 
@@ -64,7 +69,9 @@ package enum ClusterAPI {
     package var force: Bool
 
     package init(node: String, reason: String? = nil, force: Bool = false) {
-      (self.node, self.reason, self.force) = (node, reason, force)
+      self.node = node
+      self.reason = reason
+      self.force = force
     }
   }
 
@@ -75,7 +82,9 @@ package enum ClusterAPI {
     package var stripeBytes: Int?
 
     package init(path: String, dataShards: Int? = nil, parityShards: Int? = nil, stripeBytes: Int? = nil) {
-      (self.path, self.dataShards, self.parityShards) = (path, dataShards, parityShards)
+      self.path = path
+      self.dataShards = dataShards
+      self.parityShards = parityShards
       self.stripeBytes = stripeBytes
     }
   }
@@ -97,14 +106,16 @@ package enum ClusterAPI {
     package let policy: String?
 
     init(cluster: String? = nil) {
-      (changed, self.cluster, node, policy) = (true, cluster, nil, nil)
+      changed = true
+      self.cluster = cluster
+      node = nil
+      policy = nil
     }
 
     init(_ reply: TopologyDomain.Reply) {
       changed = !reply.unchanged
-      (cluster, node) = (
-        ClusterID(bytes: reply.clusterID)?.description, NodeID(bytes: reply.nodeID)?.description
-      )
+      cluster = ClusterID(bytes: reply.clusterID)?.description
+      node = NodeID(bytes: reply.nodeID)?.description
       policy = PolicyID(bytes: reply.policyID)?.description
     }
   }
@@ -119,14 +130,20 @@ package enum ClusterAPI {
     package let dataShards, parityShards, stripeBytes: Int
 
     init(_ summary: ClusterSummary) {
-      (id, name, createdAt) = (summary.id.description, summary.name, time(summary.created))
+      id = summary.id.description
+      name = summary.name
+      createdAt = time(summary.created)
       nodes = Dictionary(
         uniqueKeysWithValues: NodeState.allCases.map { ($0.rawValue, summary.nodes[$0] ?? 0) })
       disks = Dictionary(
         uniqueKeysWithValues: DiskState.allCases.map { ($0.description, summary.disks[$0] ?? 0) })
-      (totalBytes, freeBytes, policies) = (summary.totalBytes, summary.freeBytes, summary.policies)
-      (writableBytes, writableDataBytes) = (summary.writableBytes, summary.writableDataBytes)
-      (dataShards, parityShards) = (summary.policy.dataShards, summary.policy.parityShards)
+      totalBytes = summary.totalBytes
+      freeBytes = summary.freeBytes
+      policies = summary.policies
+      writableBytes = summary.writableBytes
+      writableDataBytes = summary.writableDataBytes
+      dataShards = summary.policy.dataShards
+      parityShards = summary.policy.parityShards
       stripeBytes = summary.policy.stripeBytes
     }
   }
@@ -142,13 +159,16 @@ package enum ClusterAPI {
     package let disks: [Disk]
 
     init(_ node: ClusterNode, _ disks: [ClusterDisk]) {
-      (id, name, state, standing) = (
-        node.id.description, node.name, node.state.rawValue, node.standing.description
-      )
-      (standingSince, standingReason, forced) = (time(node.standingSince), node.standingReason, node.isForced)
-      (liveness, livenessSince, joinedAt) = (
-        node.liveness.description, time(node.livenessSince), time(node.joined)
-      )
+      id = node.id.description
+      name = node.name
+      state = node.state.rawValue
+      standing = node.standing.description
+      standingSince = time(node.standingSince)
+      standingReason = node.standingReason
+      forced = node.isForced
+      liveness = node.liveness.description
+      livenessSince = time(node.livenessSince)
+      joinedAt = time(node.joined)
       failureDomain = node.failureDomain
       self.disks = disks.map { Disk($0, nodeName: node.name) }
     }
@@ -161,10 +181,18 @@ package enum ClusterAPI {
     package let addedAt, updatedAt: Timestamp
 
     init(_ disk: ClusterDisk, nodeName: String) {
-      (id, node, self.nodeName) = (disk.id.description, disk.node.description, nodeName)
-      (name, path, state, error) = (disk.name, disk.path, disk.state.description, disk.error)
-      (totalBytes, freeBytes, minFreeBytes) = (disk.totalBytes, disk.freeBytes, disk.minFreeBytes)
-      (addedAt, updatedAt) = (time(disk.added), time(disk.updated))
+      id = disk.id.description
+      node = disk.node.description
+      self.nodeName = nodeName
+      name = disk.name
+      path = disk.path
+      state = disk.state.description
+      error = disk.error
+      totalBytes = disk.totalBytes
+      freeBytes = disk.freeBytes
+      minFreeBytes = disk.minFreeBytes
+      addedAt = time(disk.added)
+      updatedAt = time(disk.updated)
     }
   }
 
@@ -178,9 +206,13 @@ package enum ClusterAPI {
     package let setAt: Timestamp
 
     init(_ policy: ClusterPolicy, of path: ScopePath) {
-      (self.path, from, inherited) = (path.text, policy.path.text, path != policy.path)
-      (id, setAt) = (policy.id.description, time(policy.set))
-      (dataShards, parityShards) = (policy.coding.dataShards, policy.coding.parityShards)
+      self.path = path.text
+      from = policy.path.text
+      inherited = path != policy.path
+      id = policy.id.description
+      setAt = time(policy.set)
+      dataShards = policy.coding.dataShards
+      parityShards = policy.coding.parityShards
       stripeBytes = policy.coding.stripeBytes
     }
   }

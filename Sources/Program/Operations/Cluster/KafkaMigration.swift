@@ -33,7 +33,8 @@ package struct KafkaMigration {
       throw CommandFailure(
         .configuration, "event_log.kafka.brokers is not set", hint: "it names the Kafka cluster")
     }
-    (self.configuration, self.progress) = (configuration, progress)
+    self.configuration = configuration
+    self.progress = progress
     self.configuration.eventLog.engine = .segments
     directory = ClusterDirectory(in: configuration.dataPath)
   }
@@ -65,7 +66,8 @@ package struct KafkaMigration {
   {
     try await DataDirectory.withLock(of: directory.data) {
       var options = EventLog.Configuration(path: directory.log)
-      (options.completeTopics, options.isReplicated) = (Features.completeTopics, try directory.exists)
+      options.completeTopics = Features.completeTopics
+      options.isReplicated = try directory.exists
       // Retention must not move the first offsets during the copy.
       options.maintenanceInterval = .seconds(365 * 86_400)
       let log = try await EventLog.open(options, files: files, pool: loop.pool)
@@ -164,8 +166,10 @@ package struct KafkaMigration {
     guard let replica = log.replica else { preconditionFailure("the log is replicated") }
     var value = try directory.leadership()
     value.leader = Leadership.Member(replica: replica.replica, node: try directory.node().id)
-    (value.inSync, value.epoch) = ([value.leader], max(value.epoch, replica.epoch))
-    (value.roster.nodes, value.roster.invitations) = (value.roster.dataNodes, [])
+    value.inSync = [value.leader]
+    value.epoch = max(value.epoch, replica.epoch)
+    value.roster.nodes = value.roster.dataNodes
+    value.roster.invitations = []
     // If the other nodes have gone on by themselves, their epochs show that their records are different ones.
     if value.roster.nodes.count > 1 { value.epoch += Leadership.recoveryEpochs }
     value.version += Leadership.recoveryVersions
@@ -206,7 +210,8 @@ package struct KafkaMigration {
             "check brokers and topic_prefix under event_log.kafka; if that cluster is lost, run `varve recover`"
         )
       }
-      let (own, roster) = (try directory.node(), found.leadership.roster)
+      let own = try directory.node()
+      let roster = found.leadership.roster
       guard found.phase == .open || found.leadership.leader.node == own.id else {
         throw CommandFailure(
           .data, "\(roster.name(of: found.leadership.leader.node)) is moving the log, or has moved it",
@@ -237,7 +242,8 @@ package struct KafkaMigration {
   /// Copies what the node lacks, and marks the log in Kafka as out of date, so that no other node goes on with it.
   private func close(_ found: Installation, in kafka: KafkaLog, on loop: EventLoop) async throws {
     try directory.prepareLog(logger: .disabled)
-    let (own, currentAt) = (try directory.node().id, try directory.kafkaTime())
+    let own = try directory.node().id
+    let currentAt = try directory.kafkaTime()
     do {
       try await withLog(on: loop) { log in
         let target = found.phase == .open ? KafkaFollower.Target(log, currentAt: currentAt) : nil

@@ -108,7 +108,10 @@ package enum ReplicationAPI {
       token: String, advertise: String, name: String? = nil, witness: Bool = false, replace: Bool = false
     ) {
       self.replace = replace
-      (self.token, self.advertise, self.name, self.witness) = (token, advertise, name, witness)
+      self.token = token
+      self.advertise = advertise
+      self.name = name
+      self.witness = witness
     }
   }
 
@@ -197,7 +200,8 @@ extension ClusterControl {
     let elected = try replicator.status.leadership.leader.node
     async let asked = reports()
     let engine = try await membership.inspect(self)
-    let (reports, status) = (await asked, try replicator.status)
+    let reports = await asked
+    let status = try replicator.status
     let report = reports[status.leadership.roster.name(of: elected)]
 
     let roster = status.leadership.roster

@@ -109,7 +109,8 @@ extension ConsoleGate {
 
   /// The sign-in page as the browser calls it. Only the browser knows the path under which a proxy serves the console.
   private static func signInURL(_ request: HTTPRequestHead, scheme: HTTPScheme) -> String {
-    let (host, page) = (request.authority ?? "", (request.fields["referer"] ?? "").prefix { $0 != "?" })
+    let host = request.authority ?? ""
+    let page = (request.fields["referer"] ?? "").prefix { $0 != "?" }
     let own = "\(scheme.rawValue)://\(host)/"
     // After a failure, the sign-in page is shown one level below its own address.
     guard page.hasPrefix(own) || page.hasPrefix("https://\(host)/"),

@@ -39,7 +39,9 @@ package final class ConsoleGate: AdminConsole {
   private let ownerLinks = LockedValue(OwnerLinks())
 
   init(_ node: OperatedNode, _ api: AdminAPI, _ features: Features) {
-    (self.node, self.api, self.features) = (node, api, features)
+    self.node = node
+    self.api = api
+    self.features = features
     context = features.context
     logger = context.logger("admin")
     tokens = TokenCheck(time: context.time, logger: logger)
@@ -133,7 +135,8 @@ package final class ConsoleGate: AdminConsole {
     }
     let due = now - Session.renewalSeconds
     let isCookieDue = session.usedAt <= due
-    (session.usedAt, session.address) = (now, exchange.clientName)
+    session.usedAt = now
+    session.address = exchange.clientName
     guard let visitor = try await visitor(of: session), !visitor.hasEnded else { return nil }
     if isCookieDue { try await setCookie(session, &exchange) }
     if canRecord && sessions[session.id]?.usedAt ?? 0 <= due {
@@ -180,9 +183,8 @@ package final class ConsoleGate: AdminConsole {
     }
     if let right = grant.right {
       var principal = Principal(right.permission, name: grant.actor)
-      (principal.groups, principal.transactionalIDs) = (
-        entry?.principal.groups, entry?.principal.transactionalIDs
-      )
+      principal.groups = entry?.principal.groups
+      principal.transactionalIDs = entry?.principal.transactionalIDs
       if right == .node {
         principal.projections = ProjectionGrants(["*": .sql])
         if entry == nil { principal.files = Principal.Files(.manage, user: geteuid(), group: getegid()) }
@@ -389,7 +391,8 @@ package final class ConsoleGate: AdminConsole {
 extension Exchange {
   /// - Parameter value: nil deletes the cookie.
   mutating func setSignedCookie(_ name: String, _ value: String?, seconds: Int64) {
-    let (age, secure) = (value == nil ? 0 : seconds, scheme == .https ? "; Secure" : "")
+    let age = value == nil ? 0 : seconds
+    let secure = scheme == .https ? "; Secure" : ""
     fields.append(
       "Set-Cookie", "\(name)=\(value ?? ""); Path=/; Max-Age=\(age); HttpOnly; SameSite=Lax\(secure)")
   }

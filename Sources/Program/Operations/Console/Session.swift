@@ -110,7 +110,8 @@ package struct ConsoleKey: Sendable {
       secret = try ClusterDirectory(in: configuration.dataPath).sharedKey(for: "console")
       return
     }
-    let (files, path) = (LocalFileSystem(), configuration.dataPath / Self.fileName)
+    let files = LocalFileSystem()
+    let path = configuration.dataPath / Self.fileName
     let isWhole = try files.exists(path) && files.status(of: path).bytes == Self.byteCount
     var bytes = isWhole ? try files.contents(of: path, bytesMaximum: Self.byteCount) : ByteBuffer()
     if isReplaced || [UInt8](bytes).allSatisfy({ $0 == 0 }) {

@@ -19,7 +19,8 @@ package enum SessionOperations {
     let validSeconds: Int64?
 
     package init(right: ConsoleRight?, validSeconds: Int64?) {
-      (self.right, self.validSeconds) = (right, validSeconds)
+      self.right = right
+      self.validSeconds = validSeconds
     }
   }
 
@@ -58,7 +59,8 @@ package enum SessionOperations {
     "Make a link that signs one browser in, with no more rights than the caller's. Only this response has its secret.",
     example: LinkRequest(right: .read, validSeconds: linkSeconds), subject: ["right"]
   ) { request, call in
-    let (gate, seconds) = (try call.console, try validity(request.validSeconds))
+    let gate = try call.console
+    let seconds = try validity(request.validSeconds)
     let active = call.caller.session as? ActiveSession
     // Nothing could end such a link together with the access of its maker.
     if let method = active?.session.grant.method, method == .link || method == .proxy {
@@ -88,7 +90,8 @@ package enum SessionOperations {
     "Make a link that signs one browser in to this process as the owner, even while the log is not available.",
     example: OwnerLinkRequest(validSeconds: linkSeconds), audit: .never, isAlwaysAvailable: true
   ) { request, call in
-    let (gate, seconds) = (try call.console, try validity(request.validSeconds))
+    let gate = try call.console
+    let seconds = try validity(request.validSeconds)
     let path = gate.makeOwnerLink(validSeconds: seconds)
     return Link(
       url: gate.url.map { $0 + path }, path: path, actor: SessionGrant.owner.actor, right: .node,

@@ -37,7 +37,8 @@ final class SessionStore: Sendable {
   private let writing = AsyncMutex()
 
   init(_ features: Features, logger: Logger) {
-    (self.features, self.logger) = (features, logger)
+    self.features = features
+    self.logger = logger
     forwarding = features.isInCluster ? PeerMethod("sessions", features.context.calls) : nil
   }
 
@@ -77,11 +78,13 @@ final class SessionStore: Sendable {
 
   /// Reads the records that this node's log has gained. It costs nothing if there are none.
   func catchUp() async throws {
-    let (log, topic) = (try await features.running(LogFeature.self), try TopicName(Self.topicText))
+    let log = try await features.running(LogFeature.self)
+    let topic = try TopicName(Self.topicText)
     guard log.hasTopic(topic) else { return position.withLock { $0 = .zero } }
     let partition = try log.partition(PartitionID(topic, 0))
     if let damage = partition.damage ?? partition.openingFailure { throw damage }
-    let (next, extent) = (position.withLock { $0 } ?? .zero, partition.extent())
+    let next = position.withLock { $0 } ?? .zero
+    let extent = partition.extent()
     if next == extent.end { return }
     let isKept = extent.first <= next && next < extent.end
     var subscription = try await partition.subscribe(from: isKept ? .offset(next) : .beginning)

@@ -54,7 +54,8 @@ package struct Visitor: Sendable {
       throw Problem(CommandFailure(.usage, "the key of a form has 1 to 128 bytes"), requestID: requestID)
     }
     var origin = RequestOrigin(caller, id: requestID)
-    (origin.idempotencyKey, origin.position) = (idempotencyKey, position)
+    origin.idempotencyKey = idempotencyKey
+    origin.position = position
     origin.node = node
     return try await gate.api.perform(
       gate.operations.bind(operation), request, from: origin, input: input, output: output)

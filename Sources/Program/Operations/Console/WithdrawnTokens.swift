@@ -35,7 +35,9 @@ final class WithdrawnTokens: Sendable {
   private let saved = LockedValue<Contents?>(nil)
 
   init(in data: FilePath, time: any TimeSource, logger: Logger) {
-    (path, self.time, self.logger) = (data / "console.tokens", time, logger)
+    path = data / "console.tokens"
+    self.time = time
+    self.logger = logger
   }
 
   /// The time of the earliest grant of a principal that still holds.

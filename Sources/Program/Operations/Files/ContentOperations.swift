@@ -162,8 +162,10 @@ package enum ContentOperations {
     }
     let progress = call.progress(ProgressState("changing", unit: .items("files"), total: nil))
     return try await call.withFiles(about: request.file) { files in
-      let (client, change) = (files.client, AttributeChange(user: request.user, group: request.group))
-      var (directories, count) = ([InodeNumber](), 0)
+      let client = files.client
+      let change = AttributeChange(user: request.user, group: request.group)
+      var directories = [InodeNumber]()
+      var count = 0
       func visit(_ file: FileAttributes) async throws {
         try Task.checkCancellation()
         if request.recursive && file.kind == .directory { directories.append(file.inode) }

@@ -25,7 +25,8 @@ extension FilesAPI.StoredFile {
 extension Wormfs_StoreFileRequest {
   package init(_ file: FilesAPI.NewFile) throws {
     self.init()
-    (path, exclusive) = (file.path, !file.replaces)
+    path = file.path
+    exclusive = !file.replaces
     if let id = file.fileId { fileID = try FilesOperations.fileID(id).bytes }
     if let modified = file.modified { mtime = Wormfs_Time(modified) }
     if let mode = file.sourceMode { sourceMode = mode }

@@ -17,7 +17,10 @@ package enum FilesAPI {
     /// A time, an age, or an offset of the topic `files`; null for the present.
     let asOf: String?
 
-    package init(prefix: String?, asOf: String?) { (self.prefix, self.asOf) = (prefix, asOf) }
+    package init(prefix: String?, asOf: String?) {
+      self.prefix = prefix
+      self.asOf = asOf
+    }
   }
 
   package struct ListedFile: Codable, Sendable {
@@ -81,7 +84,10 @@ package enum FilesAPI {
     let recursive: Bool
 
     package init(file: String, user: UInt32, group: UInt32, recursive: Bool) {
-      (self.file, self.user, self.group, self.recursive) = (file, user, group, recursive)
+      self.file = file
+      self.user = user
+      self.group = group
+      self.recursive = recursive
     }
   }
 
@@ -131,7 +137,9 @@ package enum FilesAPI {
     package var acceptLoss: Bool?
 
     package init(name: String, path: String, minFreeBytes: Int?) {
-      (self.name, self.path, self.minFreeBytes) = (name, path, minFreeBytes)
+      self.name = name
+      self.path = path
+      self.minFreeBytes = minFreeBytes
     }
   }
 
@@ -142,7 +150,10 @@ package enum FilesAPI {
     /// Goes on although parity does not cover the loss of the disk.
     package var acceptLoss: Bool?
 
-    package init(name: String, force: Bool) { (self.name, self.force) = (name, force) }
+    package init(name: String, force: Bool) {
+      self.name = name
+      self.force = force
+    }
   }
 
   package struct RetiredDisk: Codable, Sendable {
@@ -202,7 +213,10 @@ package enum FilesAPI {
     /// Null for the last path of the file.
     package let destination: String?
 
-    package init(file: String, destination: String?) { (self.file, self.destination) = (file, destination) }
+    package init(file: String, destination: String?) {
+      self.file = file
+      self.destination = destination
+    }
   }
 
   package struct RestoredFile: Codable, Sendable {
@@ -216,7 +230,9 @@ package enum FilesAPI {
     package let asOf: Timestamp?
 
     package init(path: String, destination: String?, asOf: Timestamp?) {
-      (self.path, self.destination, self.asOf) = (path, destination, asOf)
+      self.path = path
+      self.destination = destination
+      self.asOf = asOf
     }
   }
 

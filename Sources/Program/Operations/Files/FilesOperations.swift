@@ -148,7 +148,8 @@ package enum FilesOperations {
   {
     var options = FileCheckOptions(
       request.depth == .quick ? .quick : request.depth == .deep ? .deep : .shallow)
-    (options.repairs, options.removesOrphans) = (repairs, request.removesOrphans)
+    options.repairs = repairs
+    options.removesOrphans = request.removesOrphans
     options.file = try request.file.map(fileID)
     let progress = call.progress(ProgressState("checking", unit: .items("files"), total: nil))
     let critical = FileIssue.Severity.critical.rawValue
@@ -171,8 +172,10 @@ package enum FilesOperations {
     // A check that was stopped must not pass for a complete one.
     try Task.checkCancellation()
     warnOfUnlisted(result.summary.issues, "issues", call)
-    (result.summary.files, result.summary.stripes) = (report.files, report.stripes)
-    (result.summary.chunks, result.summary.lostStripes) = (report.chunks, report.lostStripes)
+    result.summary.files = report.files
+    result.summary.stripes = report.stripes
+    result.summary.chunks = report.chunks
+    result.summary.lostStripes = report.lostStripes
     return result
   }
 
@@ -213,7 +216,8 @@ package enum FilesOperations {
     example: FilesAPI.TreeRestore(path: "/photos", destination: nil, asOf: nil), kind: .job, subject: ["path"]
   ) { (request, call) -> FilesAPI.RestoredTree in
     guard request.path.beginsWithSlash else { throw CommandFailure(.usage, "the path must begin with /") }
-    var (result, progress) = (FilesAPI.RestoredTree(), JobStep?.none)
+    var result = FilesAPI.RestoredTree()
+    var progress = JobStep?.none
     try await call.withFiles(about: request.path) { files in
       let restore = RestoreRequest(request.path, asOf: request.asOf, destination: request.destination)
       try await files.administrator.restore(restore) { report in

@@ -99,9 +99,12 @@ package enum SnapshotAPI {
     package let ownBytes: Int
 
     fileprivate init(_ snapshot: FileSnapshot, _ space: SnapshotSpace) {
-      (name, created, offset) = (snapshot.name, snapshot.created, snapshot.offset)
+      name = snapshot.name
+      created = snapshot.created
+      offset = snapshot.offset
       schedule = snapshot.schedule.isEmpty ? nil : snapshot.schedule
-      (heldBytes, ownBytes) = (space.heldBytes, space.ownBytes)
+      heldBytes = space.heldBytes
+      ownBytes = space.ownBytes
     }
   }
 
@@ -128,7 +131,9 @@ package enum SnapshotAPI {
     let destination: String?
 
     package init(name: String, path: String, destination: String?) {
-      (self.name, self.path, self.destination) = (name, path, destination)
+      self.name = name
+      self.path = path
+      self.destination = destination
     }
   }
 

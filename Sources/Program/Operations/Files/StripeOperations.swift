@@ -28,7 +28,8 @@ package enum StripeOperations {
     "files stripe list", .get, "/stripes", right: .node, "List the stripes of files with their chunks.",
     example: StripeAPI.Selection(health: .degraded, place: nil)
   ) { (request, call) -> Page<StripeAPI.Stripe> in
-    let (limit, start) = (try request.checkedLimit(), try request.lastKey().map(position(ofKey:)))
+    let limit = try request.checkedLimit()
+    let start = try request.lastKey().map(position(ofKey:))
     return try await call.withFiles { files in
       let survey = try await StripeSurvey(files.service)
       let (found, last, total) = try await survey.stripes(
@@ -149,14 +150,20 @@ package enum StripeAPI {
     package var limit: Int?
     package var cursor, filter, order: String?
 
-    package init(health: StripeSurvey.Health?, place: String?) { (self.health, self.place) = (health, place) }
+    package init(health: StripeSurvey.Health?, place: String?) {
+      self.health = health
+      self.place = place
+    }
   }
 
   package struct Name: Codable, Sendable {
     let file: String
     let index: Int
 
-    package init(file: String, index: Int) { (self.file, self.index) = (file, index) }
+    package init(file: String, index: Int) {
+      self.file = file
+      self.index = index
+    }
   }
 
   package struct Place: Codable, Sendable {
@@ -164,7 +171,10 @@ package enum StripeAPI {
     /// Also counts the writes of the last seconds, which takes longer.
     let exact: Bool
 
-    package init(place: String, exact: Bool) { (self.place, self.exact) = (place, exact) }
+    package init(place: String, exact: Bool) {
+      self.place = place
+      self.exact = exact
+    }
   }
 
   package struct Redundancy: Codable, Sendable {
@@ -179,13 +189,14 @@ package enum StripeAPI {
     package let examinedStripes, stripesToExamine: Int
 
     fileprivate init(_ survey: StripeSurvey) {
-      let (counts, progress) = (survey.counts, survey.progress)
+      let counts = survey.counts
+      let progress = survey.progress
       stripes = StripeSurvey.Health.allCases.reduce(into: [:]) { $0[$1.rawValue] = counts[$1] ?? 0 }
-      (unreadableStripes, spareDisks) = (
-        survey.redundancy.lostStripes, survey.redundancy.bySpareDisks.keys.min()
-      )
+      unreadableStripes = survey.redundancy.lostStripes
+      spareDisks = survey.redundancy.bySpareDisks.keys.min()
       activity = progress?.activity.rawValue
-      (examinedStripes, stripesToExamine) = (progress?.examinedStripes ?? 0, progress?.totalStripes ?? 0)
+      examinedStripes = progress?.examinedStripes ?? 0
+      stripesToExamine = progress?.totalStripes ?? 0
     }
   }
 

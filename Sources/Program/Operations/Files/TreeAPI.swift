@@ -69,9 +69,15 @@ package enum TreeAPI {
     init(_ name: ByteBuffer, _ file: FileAttributes) {
       self.name = String(decoding: [UInt8](name), as: UTF8.self)
       isAddressable = String(validating: name) != nil
-      (kind, fileId, inode, size) = (Kind(file.kind), "\(file.fileID)", file.inode.live.rawValue, file.size)
-      (mode, user, group) = (file.mode, file.user, file.group)
-      (created, modified) = (file.created, file.modified)
+      kind = Kind(file.kind)
+      fileId = "\(file.fileID)"
+      inode = file.inode.live.rawValue
+      size = file.size
+      mode = file.mode
+      user = file.user
+      group = file.group
+      created = file.created
+      modified = file.modified
     }
   }
 
@@ -98,7 +104,10 @@ package enum TreeAPI {
     let path: String
     let firstStripe: UInt64?
 
-    package init(path: String, firstStripe: UInt64?) { (self.path, self.firstStripe) = (path, firstStripe) }
+    package init(path: String, firstStripe: UInt64?) {
+      self.path = path
+      self.firstStripe = firstStripe
+    }
   }
 
   package struct Stripe: Codable, Sendable {
@@ -116,8 +125,10 @@ package enum TreeAPI {
     package let chunks: [Chunk]
 
     init(_ stripe: FileStripe, _ inspector: FileInspector) {
-      (index, bytes) = (stripe.index, stripe.contentBytes)
-      (health, spareDisks) = (Health([stripe], inspector), inspector.spareDisks(of: stripe))
+      index = stripe.index
+      bytes = stripe.contentBytes
+      health = Health([stripe], inspector)
+      spareDisks = inspector.spareDisks(of: stripe)
       chunks = inspector.chunks(of: stripe).enumerated().map { number, chunk in
         Chunk(disk: chunk.disk, isParity: number >= stripe.dataChunks, isSound: chunk.isSound)
       }
@@ -144,7 +155,9 @@ package enum TreeAPI {
     package let hasOtherNames: Bool
 
     init(_ name: DeletedName, at path: String) {
-      (self.path, entry, deleted) = (path, Entry(name.name, name.file), name.deleted)
+      self.path = path
+      entry = Entry(name.name, name.file)
+      deleted = name.deleted
       hasOtherNames = name.file.links > 0
     }
   }

@@ -36,9 +36,8 @@ package enum TreeOperations {
     return try await call.withFiles(about: request.path) { files in
       let directory = try await files.attributes(at: request.path)
       guard directory.kind == .directory else { throw FileOperationError(.notDirectory) }
-      let (search, inspector) = (
-        try DirectorySearch(request, in: directory.inode), FileInspector(files.service)
-      )
+      let search = try DirectorySearch(request, in: directory.inode)
+      let inspector = FileInspector(files.service)
       return try await inspector.read { queries throws(DatabaseError) in
         let found = try await queries.entries(search, maximum: limit + 1)
         var items: [TreeAPI.Entry] = []
@@ -73,7 +72,8 @@ package enum TreeOperations {
     example: TreeAPI.Path("/"), subject: ["path"]
   ) { (request, call) -> TreeAPI.Details in
     try await call.withFiles(about: request.path) { files in
-      let (file, inspector) = (try await files.attributes(at: request.path), FileInspector(files.service))
+      let file = try await files.attributes(at: request.path)
+      let inspector = FileInspector(files.service)
       let place: PathResolver.Entry =
         file.inode == .root ? (.root, ByteBuffer("/")) : try await files.paths.entry(at: request.path)
       return try await inspector.read { queries throws(DatabaseError) in
@@ -97,7 +97,8 @@ package enum TreeOperations {
     example: TreeAPI.LayoutRequest(path: "/videos/holiday.mp4", firstStripe: nil), subject: ["path"]
   ) { (request, call) -> TreeAPI.Layout in
     try await call.withFiles(about: request.path) { files in
-      let (file, inspector) = (try await files.attributes(at: request.path), FileInspector(files.service))
+      let file = try await files.attributes(at: request.path)
+      let inspector = FileInspector(files.service)
       let stripes = try await inspector.read { queries throws(DatabaseError) in
         try await queries.stripes(
           of: file.inode, in: StripeIndex.ranges(from: request.firstStripe ?? 0)[0],
@@ -180,7 +181,8 @@ package enum TreeOperations {
     let progress = call.progress(ProgressState("deleting", unit: .items("names"), total: nil))
     return try await call.withFiles(about: request.path) { files in
       let client = files.client
-      var (pending, count) = ([try await files.changeableEntry(at: request.path)], 0)
+      var pending = [try await files.changeableEntry(at: request.path)]
+      var count = 0
       while let (parent, name) = pending.last {
         try Task.checkCancellation()
         let directory = try await client.lookUp(name, in: parent, as: .administrator).inode

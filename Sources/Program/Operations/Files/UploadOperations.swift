@@ -23,7 +23,10 @@ package enum UploadOperations {
     /// Null to find out the offset, without content.
     let offset: UInt64?
 
-    package init(upload: String, offset: UInt64?) { (self.upload, self.offset) = (upload, offset) }
+    package init(upload: String, offset: UInt64?) {
+      self.upload = upload
+      self.offset = offset
+    }
   }
 
   struct UploadName: Codable, Sendable {
@@ -37,7 +40,9 @@ package enum UploadOperations {
     let size: UInt64
 
     fileprivate init(_ progress: ResumableUploads.Progress) {
-      (upload, offset, size) = ("\(progress.id)", progress.offset, progress.length)
+      upload = "\(progress.id)"
+      offset = progress.offset
+      size = progress.length
     }
   }
 

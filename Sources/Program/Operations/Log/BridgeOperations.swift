@@ -17,7 +17,8 @@ package enum BridgeOperations {
     let intervalMs: Int
 
     package init(bridges: [String], interval: Duration) {
-      (self.bridges, intervalMs) = (bridges, Int(interval / .milliseconds(1)))
+      self.bridges = bridges
+      intervalMs = Int(interval / .milliseconds(1))
     }
   }
 
@@ -43,7 +44,10 @@ package enum BridgeOperations {
     let position: String
 
     package init(bridge: String, topic: String, partition: Int, position: String) {
-      (self.bridge, self.topic, self.partition, self.position) = (bridge, topic, partition, position)
+      self.bridge = bridge
+      self.topic = topic
+      self.partition = partition
+      self.position = position
     }
 
     fileprivate func id() throws -> BridgeProgress.Partition {
@@ -73,7 +77,8 @@ package enum BridgeOperations {
       throw CommandFailure(.usage, "interval_ms must be from 100 to 3600000")
     }
     let bridges = try call.node.configuration.bridges(named: request.bridges)
-    let (log, time) = (try call.node.logDirectory(), SystemTime())
+    let log = try call.node.logDirectory()
+    let time = SystemTime()
     var statuses: [Status] = []
     for bridge in bridges {
       statuses += try await BridgeInspection.with(
@@ -104,7 +109,8 @@ package enum BridgeOperations {
     "Set the position of a bridge in a partition.",
     example: example, subject: ["bridge", "topic", "position"]
   ) { request, call in
-    let (bridge, id) = (try call.node.configuration.bridges(named: [request.bridge])[0], try request.id())
+    let bridge = try call.node.configuration.bridges(named: [request.bridge])[0]
+    let id = try request.id()
     let catalog = try await call.node.logListing()
     let offset = try await BridgeInspection.with(bridge, topics: try await catalog.topicDescriptions()) {
       inspection in
@@ -119,9 +125,8 @@ package enum BridgeOperations {
         return offset
       }
       let extent = try await inspection.extent(of: id)
-      let (offset, log) = (
-        try request.offset(first: extent.first, end: extent.end), try await call.node.segments()
-      )
+      let offset = try request.offset(first: extent.first, end: extent.end)
+      let log = try await call.node.segments()
       let next = try log.offset(
         of: .end, in: PartitionID(TopicName(bridge.topics.target(of: id.topic)), id.index))
       let positions = PartitionID(try TopicName(BridgeNames.positions), 0)
@@ -137,8 +142,10 @@ package enum BridgeOperations {
     "Show the offset in the target for an offset in the source.",
     example: example
   ) { request, call in
-    let (bridge, id) = (try call.node.configuration.bridges(named: [request.bridge])[0], try request.id())
-    let (offset, log) = (try request.offset(), try call.node.logDirectory())
+    let bridge = try call.node.configuration.bridges(named: [request.bridge])[0]
+    let id = try request.id()
+    let offset = try request.offset()
+    let log = try call.node.logDirectory()
     let (topics, local) = try await call.node.blocking {
       (try log.topics(), try records(of: BridgeNames.offsets, in: log).map(\.record))
     }

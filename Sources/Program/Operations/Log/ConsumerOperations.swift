@@ -23,9 +23,13 @@ package enum ConsumerOperations {
 
     fileprivate init(_ positions: [ConsumerState], _ expired: inout ExpiredSegments) throws {
       let first = positions[0]
-      (consumer, kind, state, members) = (first.name, first.kind, first.state, first.members)
+      consumer = first.name
+      kind = first.kind
+      state = first.state
+      members = first.members
       topics = Set(positions.compactMap { $0.partition?.topic.text }).sorted()
-      (lag, committedAt) = (positions.lag, positions.compactMap(\.committedAt).max())
+      lag = positions.lag
+      committedAt = positions.compactMap(\.committedAt).max()
       bytesHeldBack = try expired.bytes(heldBackBy: positions)
     }
   }
@@ -35,7 +39,8 @@ package enum ConsumerOperations {
     "List the consumers and groups, each with its lag over all partitions.",
     example: UsageOperations.Request()
   ) { request, call in
-    let (log, states) = (try await call.node.segments(), try await states(in: request.topic, call))
+    let log = try await call.node.segments()
+    let states = try await states(in: request.topic, call)
     func key(_ state: ConsumerState) -> String { "\(state.name)\0\(state.kind == ConsumerState.groupKind)" }
     let consumers = Array(Dictionary(grouping: states, by: key))
     return try await call.node.blocking {
@@ -64,7 +69,9 @@ package enum ConsumerOperations {
     var ifMatch: String?
 
     package init(consumer: String, isGroup: Bool, position: String? = nil) {
-      (self.consumer, self.isGroup, self.position) = (consumer, isGroup, position)
+      self.consumer = consumer
+      self.isGroup = isGroup
+      self.position = position
     }
   }
 
@@ -115,7 +122,8 @@ package enum ConsumerOperations {
       }
       return positions
     }
-    let (consumer, log) = (try ConsumerName(request.consumer), try await call.node.segments())
+    let consumer = try ConsumerName(request.consumer)
+    let log = try await call.node.segments()
     try TopicOperations.requireForeign(consumer)
     for partition in targets.keys {
       try call.caller.require(.append, on: .position(consumer: consumer.text, topic: partition.topic.text))

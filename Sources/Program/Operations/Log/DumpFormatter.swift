@@ -15,7 +15,9 @@ package struct DumpFormatter: Sendable {
   private var options = PartitionDump.Options()
 
   package init(isJSON: Bool, showsRecords: Bool, showsHex: Bool) {
-    (self.isJSON, self.showsHex, options.records) = (isJSON, showsHex, showsRecords)
+    self.isJSON = isJSON
+    self.showsHex = showsHex
+    options.records = showsRecords
   }
 
   /// Passes the dump of a file to `write`, in blocks of whole lines. It blocks.

@@ -22,7 +22,9 @@ package enum ErasureOperations {
     let base64: Bool
 
     package init(topic: String, key: String, base64: Bool) {
-      (self.topic, self.key, self.base64) = (topic, key, base64)
+      self.topic = topic
+      self.key = key
+      self.base64 = base64
     }
   }
 

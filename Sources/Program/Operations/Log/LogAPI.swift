@@ -32,7 +32,8 @@ package enum LogAPI {
     package init(topic: String, _ change: TopicChange, ifMissing: Bool = false, acceptLoss: Bool = false) {
       self.topic = topic
       settings = Dictionary(uniqueKeysWithValues: change.texts.map { ($0.key, .string($0.text)) })
-      (self.ifMissing, self.acceptLoss) = (ifMissing, acceptLoss)
+      self.ifMissing = ifMissing
+      self.acceptLoss = acceptLoss
     }
 
     func change() throws -> TopicChange {
@@ -62,7 +63,8 @@ package enum LogAPI {
     package let settings: JSONValue
 
     init(_ description: TopicDescription) {
-      (topic, id) = (description.name.text, description.id.description)
+      topic = description.name.text
+      id = description.id.description
       let members = TopicChange(description.settings).texts.map { key, text in
         JSONObject.Member(key: key, value: Int(text).map { .integer($0) } ?? .string(text))
       }
@@ -88,7 +90,10 @@ package enum LogAPI {
     init(_ state: TopicState, _ consumers: [Consumer]) {
       let summary = Topic(state.topic)
       etag = state.topic.settings.tag.text
-      (topic, id, settings, self.consumers) = (summary.topic, summary.id, summary.settings, consumers)
+      topic = summary.topic
+      id = summary.id
+      settings = summary.settings
+      self.consumers = consumers
       partitions = state.extents.map {
         Partition(partition: $0.index, firstOffset: $1.first.value, endOffset: $1.end.value)
       }
@@ -110,11 +115,15 @@ package enum LogAPI {
     package let members: Int?
 
     init(_ listed: ConsumerState) {
-      (consumer, kind, topic, partition) = (
-        listed.name, listed.kind, listed.partition?.topic.text, listed.partition?.index
-      )
-      (position, lag, committedAt) = (listed.position, listed.lag, listed.committedAt)
-      (state, members) = (listed.state, listed.members)
+      consumer = listed.name
+      kind = listed.kind
+      topic = listed.partition?.topic.text
+      partition = listed.partition?.index
+      position = listed.position
+      lag = listed.lag
+      committedAt = listed.committedAt
+      state = listed.state
+      members = listed.members
     }
   }
 
@@ -128,8 +137,11 @@ package enum LogAPI {
     package var force = false
 
     package init(consumer: String, topic: String, partition: Int, position: ReadBound, kind: ConsumerKind) {
-      (self.consumer, self.topic, self.partition) = (consumer, topic, partition)
-      (self.position, isSnapshot) = (position.text, kind == .snapshot)
+      self.consumer = consumer
+      self.topic = topic
+      self.partition = partition
+      self.position = position.text
+      isSnapshot = kind == .snapshot
     }
   }
 
@@ -145,7 +157,9 @@ package enum LogAPI {
     package var force = false
 
     package init(consumer: String, topic: String?, partition: Int?) {
-      (self.consumer, self.topic, self.partition) = (consumer, topic, partition)
+      self.consumer = consumer
+      self.topic = topic
+      self.partition = partition
     }
   }
 
@@ -161,7 +175,10 @@ package enum LogAPI {
     /// Ends a suspension by a repair or a restore first.
     package var resume: Bool?
 
-    package init(topic: String, force: Bool) { (self.topic, self.force) = (topic, force) }
+    package init(topic: String, force: Bool) {
+      self.topic = topic
+      self.force = force
+    }
   }
 
   package struct Retention: Codable, Sendable {
@@ -175,11 +192,14 @@ package enum LogAPI {
     package let bytesHeldBack: Int
 
     init(_ part: RetentionReport.Part) {
-      (topic, partition, firstOffset) = (part.partition.topic.text, part.partition.index, part.first.value)
-      (segmentsDeleted, bytesDeleted) = (part.segments, part.bytes)
-      (heldBackBy, segmentsHeldBack, bytesHeldBack) = (
-        part.heldBack?.name.text, part.heldBackSegments, part.heldBackBytes
-      )
+      topic = part.partition.topic.text
+      partition = part.partition.index
+      firstOffset = part.first.value
+      segmentsDeleted = part.segments
+      bytesDeleted = part.bytes
+      heldBackBy = part.heldBack?.name.text
+      segmentsHeldBack = part.heldBackSegments
+      bytesHeldBack = part.heldBackBytes
     }
   }
 
@@ -190,7 +210,9 @@ package enum LogAPI {
       package let bytes: Int
 
       init(_ totals: CompactionReport.Totals) {
-        (segments, records, bytes) = (totals.segments, totals.records, totals.bytes)
+        segments = totals.segments
+        records = totals.records
+        bytes = totals.bytes
       }
     }
 
@@ -205,10 +227,15 @@ package enum LogAPI {
     package let isPartial: Bool
 
     init(_ part: CompactionReport.Part) {
-      (topic, partition) = (part.partition.topic.text, part.partition.index)
-      (before, after, keys) = (Totals(part.before), Totals(part.after), part.keys)
-      (compactedEnd, isPartial) = (part.compactedEnd.value, part.isPartial)
-      (heldBackBy, tombstonesHeldBack) = (part.heldBack?.name.text, part.heldBackTombstones)
+      topic = part.partition.topic.text
+      partition = part.partition.index
+      before = Totals(part.before)
+      after = Totals(part.after)
+      keys = part.keys
+      compactedEnd = part.compactedEnd.value
+      isPartial = part.isPartial
+      heldBackBy = part.heldBack?.name.text
+      tombstonesHeldBack = part.heldBackTombstones
     }
   }
 
@@ -225,7 +252,10 @@ package enum LogAPI {
     /// Refuses the records unless the first record gets this offset. A topic with several partitions also needs `partition`.
     package var expectedNext: Int64?
 
-    package init(topic: String, partition: Int? = nil) { (self.topic, self.partition) = (topic, partition) }
+    package init(topic: String, partition: Int? = nil) {
+      self.topic = topic
+      self.partition = partition
+    }
   }
 
   package struct Appended: Codable, Sendable {
@@ -261,7 +291,10 @@ package enum LogAPI {
     package var undecoded = false
 
     package init(topic: String, partition: Int? = nil, from: ReadBound? = nil, to: ReadBound? = nil) {
-      (self.topic, self.partition, self.from, self.to) = (topic, partition, from?.text, to?.text)
+      self.topic = topic
+      self.partition = partition
+      self.from = from?.text
+      self.to = to?.text
     }
   }
 
@@ -272,7 +305,10 @@ package enum LogAPI {
     let to: String?
 
     package init(topic: String, partition: Int? = nil, from: ReadBound? = nil, to: ReadBound? = nil) {
-      (self.topic, self.partition, self.from, self.to) = (topic, partition, from?.text, to?.text)
+      self.topic = topic
+      self.partition = partition
+      self.from = from?.text
+      self.to = to?.text
     }
   }
 
@@ -283,7 +319,9 @@ package enum LogAPI {
     let acceptLoss: Bool?
 
     package init(topic: String, create: Bool, byKey: Bool, acceptLoss: Bool) {
-      (self.topic, self.create, self.byKey) = (topic, create, byKey)
+      self.topic = topic
+      self.create = create
+      self.byKey = byKey
       self.acceptLoss = acceptLoss ? true : nil
     }
   }
@@ -303,7 +341,10 @@ package enum LogAPI {
     let keys: Bool
 
     package init(topic: String?, partition: Int?, segments: Bool, keys: Bool) {
-      (self.topic, self.partition, self.segments, self.keys) = (topic, partition, segments, keys)
+      self.topic = topic
+      self.partition = partition
+      self.segments = segments
+      self.keys = keys
     }
   }
 
@@ -327,12 +368,22 @@ package enum LogAPI {
     package let damage: String?
 
     init(_ counts: RecordCounts, of id: PartitionID, segment: Int64? = nil, damage: Corruption? = nil) {
-      (topic, partition, self.segment, self.damage) = (id.topic.text, id.index, segment, damage?.description)
-      (records, keyed, keys, tombstones) = (counts.records, counts.keyed, counts.keys, counts.tombstones)
-      (batches, bytes) = (counts.batches, counts.bytes)
-      (recordBytes, recordBytesStored) = (counts.recordBytes, counts.recordBytesStored)
-      (firstOffset, lastOffset) = (counts.firstOffset, counts.lastOffset)
-      (firstTimestamp, lastTimestamp) = (counts.firstTimestamp, counts.lastTimestamp)
+      topic = id.topic.text
+      partition = id.index
+      self.segment = segment
+      self.damage = damage?.description
+      records = counts.records
+      keyed = counts.keyed
+      keys = counts.keys
+      tombstones = counts.tombstones
+      batches = counts.batches
+      bytes = counts.bytes
+      recordBytes = counts.recordBytes
+      recordBytesStored = counts.recordBytesStored
+      firstOffset = counts.firstOffset
+      lastOffset = counts.lastOffset
+      firstTimestamp = counts.firstTimestamp
+      lastTimestamp = counts.lastTimestamp
     }
   }
 
@@ -342,7 +393,9 @@ package enum LogAPI {
     let batchesOnly: Bool
 
     package init(topic: String?, partition: Int?, batchesOnly: Bool) {
-      (self.topic, self.partition, self.batchesOnly) = (topic, partition, batchesOnly)
+      self.topic = topic
+      self.partition = partition
+      self.batchesOnly = batchesOnly
     }
   }
 
@@ -359,7 +412,9 @@ package enum LogAPI {
     package var text = false
 
     package init(topic: String, partition: Int? = nil, segment: Int64? = nil) {
-      (self.topic, self.partition, self.segment) = (topic, partition, segment)
+      self.topic = topic
+      self.partition = partition
+      self.segment = segment
     }
   }
 
@@ -379,8 +434,13 @@ package enum LogAPI {
     package let text: String
 
     package init(_ issue: VerificationIssue, in id: PartitionID) {
-      (severity, topic, partition) = (issue.severity.rawValue, id.topic.text, id.index)
-      (file, position, expected, found) = (issue.file.string, issue.position, issue.expected, issue.found)
+      severity = issue.severity.rawValue
+      topic = id.topic.text
+      partition = id.index
+      file = issue.file.string
+      position = issue.position
+      expected = issue.expected
+      found = issue.found
       text = issue.description
     }
   }

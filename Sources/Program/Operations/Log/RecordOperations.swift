@@ -86,7 +86,9 @@ package enum RecordOperations {
   }
 
   private static func records(of call: NodeCall, in memory: RequestMemory) async throws -> [Record] {
-    var (records, headers, bytes) = ([Record](), 0, 0)
+    var records = [Record]()
+    var headers = 0
+    var bytes = 0
     while var lines = try await call.read() {
       bytes += lines.count
       while let line = lines.takeLine() {

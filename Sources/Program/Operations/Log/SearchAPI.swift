@@ -54,7 +54,9 @@ package enum SearchAPI {
     package let offset: Int64
 
     package init(topic: String, partition: Int, offset: Int64) {
-      (self.topic, self.partition, self.offset) = (topic, partition, offset)
+      self.topic = topic
+      self.partition = partition
+      self.offset = offset
     }
   }
 
@@ -62,7 +64,10 @@ package enum SearchAPI {
     package let name: String
     package let value: String?
 
-    package init(name: String, value: String?) { (self.name, self.value) = (name, value) }
+    package init(name: String, value: String?) {
+      self.name = name
+      self.value = value
+    }
   }
 
   package struct Event: Codable, Sendable {
@@ -73,7 +78,10 @@ package enum SearchAPI {
     let value: String?
     package var headers: [Header] = []
 
-    package init(topic: String, value: String?) { (self.topic, self.value) = (topic, value) }
+    package init(topic: String, value: String?) {
+      self.topic = topic
+      self.value = value
+    }
   }
 
   package struct Batch: Codable, Sendable {
@@ -85,9 +93,12 @@ package enum SearchAPI {
     package let isTransactional: Bool
 
     init(_ header: RecordBatchHeader) {
-      (firstOffset, lastOffset, bytes) = (header.baseOffset, header.lastOffset, header.totalBytes)
+      firstOffset = header.baseOffset
+      lastOffset = header.lastOffset
+      bytes = header.totalBytes
       compression = header.attributes.compression.map { TopicChange.CompressionChoice($0).rawValue }
-      (leaderEpoch, isTransactional) = (header.leaderEpoch, header.attributes.isTransactional)
+      leaderEpoch = header.leaderEpoch
+      isTransactional = header.attributes.isTransactional
       producerID = header.producerID < 0 ? nil : header.producerID
     }
   }
@@ -129,10 +140,14 @@ package enum SearchAPI {
     package internal(set) var batch: Batch?
 
     init(_ stored: StoredRecord, schemas: EventSchemas) {
-      let (record, value) = (stored.record, stored.record.value ?? ByteBuffer())
+      let record = stored.record
+      let value = stored.record.value ?? ByteBuffer()
       var content = RecordContent(record, schemas.payloads)
-      (timestamp, type, valueBytes) = (stored.timestamp, content.type, record.value?.count)
-      (key, keyFilter) = (record.key?.excerpt(Self.textBytesMaximum), RecordQuery.text(forKeyOf: record))
+      timestamp = stored.timestamp
+      type = content.type
+      valueBytes = record.value?.count
+      key = record.key?.excerpt(Self.textBytesMaximum)
+      keyFilter = RecordQuery.text(forKeyOf: record)
       headerCount = record.headers.count
       headers = record.headers.prefix(Self.listedMaximum).map {
         Header(name: Self.excerpt($0.key), value: $0.value?.excerpt(Self.textBytesMaximum))
@@ -145,7 +160,8 @@ package enum SearchAPI {
       var message: EventMessage?
       switch content.payload {
       case .event(let type, _):
-        (message, description) = (schemas.message(type.messageName), Self.comments[type.messageName])
+        message = schemas.message(type.messageName)
+        description = Self.comments[type.messageName]
       case .unreadable(_, let reason): decodingError = Self.excerpt(reason)
       case .unknown where content.isTooLarge: decodingError = "values of more than 1 MiB are not decoded"
       case .unknown where content.json == nil && record.value != nil:
@@ -170,11 +186,15 @@ package enum SearchAPI {
       for member in members {
         if fields.count == Self.listedMaximum { return }
         let value = member.value
-        var (type, nested) = ("\(value.kind)", json.array == nil ? nil : message)
+        var type = "\(value.kind)"
+        var nested = json.array == nil ? nil : message
         if let types, let declared = message?.fields.first(where: { $0.name == member.key }) {
           type = (declared.shape == .repeated ? "repeated " : "") + types.name(of: declared.kind)
           if case .message(let index) = declared.kind { nested = types.messages[index] }
-          if case .map = declared.shape { (type, nested) = ("map", nil) }
+          if case .map = declared.shape {
+            type = "map"
+            nested = nil
+          }
         }
         let hasMembers = value.object?.members.isEmpty == false || value.array?.isEmpty == false
         fields.append(

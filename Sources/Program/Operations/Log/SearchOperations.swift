@@ -22,7 +22,8 @@ package enum SearchOperations {
     "Search a topic for a moment, and return previews of the matches with a cursor for the rest.",
     example: SearchAPI.Request(topic: "jobs")
   ) { request, call in
-    let (query, limit) = (try RecordQuery(filter: request.filter), request.limit ?? 100)
+    let query = try RecordQuery(filter: request.filter)
+    let limit = request.limit ?? 100
     guard (1...matchesMaximum).contains(limit) else {
       throw CommandFailure(.usage, "limit must be from 1 to \(matchesMaximum)")
     }
@@ -95,7 +96,8 @@ package enum SearchOperations {
     "Show previews of the ten newest records of all topics, apart from the audit, the sessions, and the records that projections derive.",
     example: SearchAPI.LatestRequest(withoutSystem: nil)
   ) { request, call in
-    let (monitor, reserved) = (try call.node.monitor(), call.node.configuration.reservedNames)
+    let monitor = try call.node.monitor()
+    let reserved = call.node.configuration.reservedNames
     let active = try await monitor.totals().log?.active ?? []
     monitor.latestRecords.withLock { $0 = $0.filter { active.contains($0.key) } }
     var items: [SearchAPI.Latest.Item] = []

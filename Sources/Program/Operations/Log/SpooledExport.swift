@@ -41,7 +41,9 @@ final class SpooledExport {
   ///
   /// - Parameter withoutGaps: requires the offsets of each partition to count up from zero.
   func receive(_ source: ExportLines, withoutGaps: Bool) async throws {
-    var (lines, count, nextOffsets) = (source, 0, [Int: Int64]())
+    var lines = source
+    var count = 0
+    var nextOffsets = [Int: Int64]()
     try await store(lines.pending)
     lines.read = {
       let block = try await source.read()

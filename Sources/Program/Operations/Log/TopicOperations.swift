@@ -36,7 +36,8 @@ package enum TopicOperations {
     "log topic create", .post, "/topics", right: .manage, scope: .topic, "Create a topic.",
     example: LogAPI.TopicSettingsRequest(topic: "jobs", TopicChange()), subject: ["topic"]
   ) { request, call in
-    let (name, change) = (try TopicName(request.topic), try request.change())
+    let name = try TopicName(request.topic)
+    let change = try request.change()
     try change.requireHarmless(ifAppliedTo: name)
     if request.ifMatch != nil {
       throw CommandFailure(.usage, "a new topic has nothing that If-Match could match")
@@ -73,7 +74,8 @@ package enum TopicOperations {
     "log topic alter", .patch, "/topics/{topic}", right: .manage, "Change the settings of a topic.",
     example: LogAPI.TopicSettingsRequest(topic: "jobs", TopicChange()), audit: .attempted
   ) { request, call in
-    let (name, change) = (try TopicName(request.topic), try request.change())
+    let name = try TopicName(request.topic)
+    let change = try request.change()
     try change.requireHarmless(ifAppliedTo: name)
     let log = try await call.node.segments()
     if call.caller.rights != nil {
@@ -173,7 +175,8 @@ package enum TopicOperations {
     example: LogAPI.ConsumerRemoval(consumer: "billing", topic: "jobs", partition: nil),
     audit: .attempted, subject: ["consumer", "topic"]
   ) { request, call in
-    let (consumer, topic) = (try ConsumerName(request.consumer), try request.topic.map { try TopicName($0) })
+    let consumer = try ConsumerName(request.consumer)
+    let topic = try request.topic.map { try TopicName($0) }
     if request.partition != nil && topic == nil { throw CommandFailure(.usage, "partition needs topic") }
     if call.caller.rights != nil {
       let own = try await call.node.segments().consumers.filter { $0.name == consumer }

@@ -41,8 +41,11 @@ package enum UsageOperations {
     fileprivate init(_ topic: [Partition], id: UUID?, settings: [String: String], _ reserved: ReservedNames) {
       self.id = id?.description
       let usage = topic.map(PartitionUsage.init)
-      (self.topic, isSystem) = (topic[0].id.topic.text, reserved.isSystem(topic[0].id.topic))
-      (partitions, records, bytes) = (topic.count, topic.records, topic.bytes)
+      self.topic = topic[0].id.topic.text
+      isSystem = reserved.isSystem(topic[0].id.topic)
+      partitions = topic.count
+      records = topic.records
+      bytes = topic.bytes
       remoteRecords = usage.reduce(0) { $0.addingOffsets($1.remoteRecords) }
       recordsPerSecond = usage.reduce(0) { $0 + $1.recordsPerSecond }
       newestTimestamp = usage.compactMap(\.newestTimestamp).max()
@@ -68,8 +71,12 @@ package enum UsageOperations {
 
     fileprivate init(_ stored: Partition) {
       let extent = stored.extent()
-      (partition, firstOffset, endOffset) = (stored.id.index, extent.first.value, extent.end.value)
-      (segments, bytes, leaderEpoch) = (stored.segmentCount, stored.storedBytes, stored.leaderEpoch)
+      partition = stored.id.index
+      firstOffset = extent.first.value
+      endOffset = extent.end.value
+      segments = stored.segmentCount
+      bytes = stored.storedBytes
+      leaderEpoch = stored.leaderEpoch
       remoteRecords = stored.remoteOffsets.count
       queued = max(0, stored.nextOffset.value - endOffset)
       do {
@@ -83,10 +90,17 @@ package enum UsageOperations {
       }
       switch stored.status {
       case .open: break
-      case .stopped(let error): (state, problem) = ("stopped", error.description)
-      case .readOnly(let error): (state, problem) = ("read-only", error.description)
+      case .stopped(let error):
+        state = "stopped"
+        problem = error.description
+      case .readOnly(let error):
+        state = "read-only"
+        problem = error.description
       }
-      if let damage = stored.damage { (state, problem) = ("damaged", damage.description) }
+      if let damage = stored.damage {
+        state = "damaged"
+        problem = damage.description
+      }
     }
   }
 
@@ -101,7 +115,8 @@ package enum UsageOperations {
     /// The first topics that are not the node's own.
     package static func ofUsers(limit: Int) -> Request {
       var request = Request()
-      (request.limit, request.filter) = (limit, "is_system=false")
+      request.limit = limit
+      request.filter = "is_system=false"
       return request
     }
   }
@@ -111,7 +126,8 @@ package enum UsageOperations {
     "List the topics with their sizes and rates.", example: Request()
   ) { request, call in
     if let topic = request.topic { try call.caller.require(.describe, on: .topic(topic)) }
-    let (log, reserved) = (try await call.node.segments(), call.node.configuration.reservedNames)
+    let log = try await call.node.segments()
+    let reserved = call.node.configuration.reservedNames
     return try await call.node.blocking { [node = call.node] in
       let selected = try request.topic.map { try TopicName(allowingInternal: $0) }
       let now = node.loop.time.monotonic
@@ -202,7 +218,8 @@ package enum UsageOperations {
       let lowest = Dictionary(log.consumers.map { ($0.partition, $0.position.value) }, uniquingKeysWith: min)
       var expiry = Expiry()
       for partition in try log.partitions(of: request.topic) {
-        var (settings, first) = (partition.settings, partition.extent().first.value)
+        var settings = partition.settings
+        var first = partition.extent().first.value
         change.apply(to: &settings)
         for segment in try partition.expiredSegments(under: settings) where segment.end > first {
           if segment.end > lowest[partition.id] ?? .max {

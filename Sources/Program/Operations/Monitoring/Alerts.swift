@@ -29,7 +29,10 @@ struct AlertTracker {
   /// The times since which subjects have been in another state than the webhook knows.
   private var changed: [String: MonotonicInstant] = [:]
 
-  init(delay: Duration, firing: [String: Finding] = [:]) { (self.delay, self.firing) = (delay, firing) }
+  init(delay: Duration, firing: [String: Finding] = [:]) {
+    self.delay = delay
+    self.firing = firing
+  }
 
   /// Returns each notice again until it is `delivered`. A new text is no reason for a notice, but a new severity is.
   ///
@@ -91,7 +94,10 @@ final class Webhook: Sendable {
     var settings = HTTPClient.Configuration(name: "alerts")
     settings.tls = try TLSClientContext()
     settings.timeouts.request = .seconds(30)
-    (self.node, self.address, features, logger) = (node, address, scope.features, scope.logger)
+    self.node = node
+    self.address = address
+    features = scope.features
+    logger = scope.logger
     client = HTTPClient(settings, on: scope.loops, metrics: scope.metrics)
     scope.onStop { [client] _ in await client.shutDown(within: .zero) }
     let job = PeriodicJob(Self.jobName, every: min(configuration.delay / 2, .seconds(10)), time: scope.time)
@@ -137,9 +143,9 @@ final class Webhook: Sendable {
   }
 
   func send(_ notice: AlertTracker.Notice) async throws {
-    let (finding, name, cluster) = (
-      notice.finding, features.nodeName, features.clusterStatus?.leadership.roster.name
-    )
+    let finding = notice.finding
+    let name = features.nodeName
+    let cluster = features.clusterStatus?.leadership.roster.name
     let source = finding.concernsCluster ? cluster ?? name : name
     let label = notice.status == .firing ? finding.severity.rawValue : notice.status.rawValue
     let body = Body(

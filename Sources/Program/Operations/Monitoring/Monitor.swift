@@ -97,7 +97,9 @@ final class Monitor: Sendable {
 
   private init(_ node: OperatedNode, _ scope: FeatureScope) throws {
     reports = PeerMethod("monitor", scope.context.calls)
-    (self.node, features, logger) = (node, scope.features, scope.logger)
+    self.node = node
+    features = scope.features
+    logger = scope.logger
     webhook = try Webhook(for: node, scope)
     traffic = TrafficMeter(scope)
   }
@@ -108,15 +110,18 @@ final class Monitor: Sendable {
 
   private func sample() throws {
     traffic.sample()
-    let (space, heapBytes) = (try LocalFileSystem().space(at: context.data), Allocator.usedBytes)
+    let space = try LocalFileSystem().space(at: context.data)
+    let heapBytes = Allocator.usedBytes
     state.withLock {
       $0.heapBytes = Double(heapBytes)
-      ($0.freeBytes, $0.totalBytes) = (Double(space.availableBytes), Double(space.totalBytes))
+      $0.freeBytes = Double(space.availableBytes)
+      $0.totalBytes = Double(space.totalBytes)
     }
     log(shortages(data: forecast(.freeBytes, free: space.availableBytes, total: space.totalBytes)))
     let now: Readings = (context.metrics.read(Set(Series.all.map(\.metric))), context.time.monotonic)
     guard let before = state.withLock({ exchange(&$0.readings, with: now) }) else { return }
-    let (seconds, time) = (now.time.since(before.time) / .seconds(1), Int(context.time.wall.seconds))
+    let seconds = now.time.since(before.time) / .seconds(1)
+    let time = Int(context.time.wall.seconds)
     sampleWorkers(after: seconds)
     let values = Series.all.map {
       $0.value(now.metrics[$0.metric] ?? [], after: before.metrics[$0.metric] ?? [], seconds: seconds)
@@ -207,7 +212,8 @@ final class Monitor: Sendable {
 
   /// The findings about the data directory, and about the disks of the file system taken together.
   func shortages(data: SpaceForecast) -> [NodeOverview.Finding] {
-    let (free, size) = (Series.filesFreeBytes.metric, "varve_files_disk_size_bytes")
+    let free = Series.filesFreeBytes.metric
+    let size = "varve_files_disk_size_bytes"
     let disks = context.metrics.read([free, size]).mapValues {
       UInt64(min($0.reduce(0) { $0 + $1.value }, 1e19))
     }
@@ -256,9 +262,9 @@ final class Monitor: Sendable {
   }
 
   private func count() -> Totals {
-    let (appends, disks, content) = (
-      Series.appends.metric, "varve_files_disk_online", "varve_files_stripe_bytes"
-    )
+    let appends = Series.appends.metric
+    let disks = "varve_files_disk_online"
+    let content = "varve_files_stripe_bytes"
     let (last, sampled) = state.withLock { ($0.totals, $0.readings) }
     let metrics = context.metrics.read([appends, disks, content, Series.projectionLag.metric])
     let now = context.time.monotonic
@@ -304,14 +310,21 @@ final class Monitor: Sendable {
 
   /// - Parameter levels: nil for those of the configuration.
   func setLevels(_ levels: LogLevels?, forSeconds seconds: Int) {
-    let (logs, time, configured) = (context.logs, context.time, node.configuration.logging.level)
+    let logs = context.logs
+    let time = context.time
+    let configured = node.configuration.logging.level
     state.withLock { state in
       state.levelsReset.take()?.task.cancel()
       logs.levels = levels ?? configured
       if levels == nil { return }
       let task = node.loop.spawn {
         do { try await time.sleep(for: .seconds(seconds)) } catch { return }
-        self.state.withLock { if !Task.isCancelled { (logs.levels, $0.levelsReset) = (configured, nil) } }
+        self.state.withLock {
+          if !Task.isCancelled {
+            logs.levels = configured
+            $0.levelsReset = nil
+          }
+        }
       }
       state.levelsReset = (
         task, Timestamp(nanoseconds: time.wall.nanoseconds + Int64(seconds) * 1_000_000_000)

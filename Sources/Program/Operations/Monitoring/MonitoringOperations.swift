@@ -51,9 +51,9 @@ package enum MonitoringOperations {
     let spanSeconds, stepSeconds: Int?
 
     package init(names: [String], spanSeconds: Int, stepSeconds: Int) {
-      (self.names, self.spanSeconds, self.stepSeconds) = (
-        names.joined(separator: ","), spanSeconds, stepSeconds
-      )
+      self.names = names.joined(separator: ",")
+      self.spanSeconds = spanSeconds
+      self.stepSeconds = stepSeconds
     }
   }
 
@@ -81,7 +81,8 @@ package enum MonitoringOperations {
       request.spanSeconds ?? 900, "span_seconds", in: Samples.fineStep...Samples.coarseSpan)
     let finest = span > Samples.fineSpan ? Samples.coarseStep : Samples.fineStep
     let step = try checked(request.stepSeconds ?? finest, "step_seconds", in: finest...span)
-    let (samples, features) = (try call.node.monitor().samples, try call.node.requireRunning())
+    let samples = try call.node.monitor().samples
+    let features = try call.node.requireRunning()
     let names = request.names?.split(separator: ",").map(String.init) ?? samples.names
     guard names.allSatisfy(samples.names.contains) else {
       throw CommandFailure(
@@ -131,7 +132,8 @@ package enum MonitoringOperations {
     example: LogQuery(),
     isAlwaysAvailable: true
   ) { request, call in
-    let (recent, limit) = (try call.node.requireRunning().context.logs.recent, try request.checkedLimit())
+    let recent = try call.node.requireRunning().context.logs.recent
+    let limit = try request.checkedLimit()
     guard let level = LogLevel(name: request.level ?? "trace") else {
       throw CommandFailure(.usage, "level must be trace, debug, info, warning, error or critical")
     }
@@ -139,7 +141,9 @@ package enum MonitoringOperations {
       throw CommandFailure.invalidCursor
     }
     var filter = RecentLines.Filter()
-    (filter.level, filter.module, filter.before) = (level, request.module, before)
+    filter.level = level
+    filter.module = request.module
+    filter.before = before
     filter.texts = [request.text, request.requestID].compactMap(\.self)
     guard filter.texts.allSatisfy({ $0.utf8.count <= 256 }) else {
       throw CommandFailure(.usage, "text and request_id may have at most 256 bytes")
@@ -164,8 +168,10 @@ package enum MonitoringOperations {
 
     fileprivate init(_ node: OperatedNode) throws {
       let features = try node.requireRunning()
-      (self.node, configured) = (features.nodeName, node.configuration.logging.level.description)
-      (levels, modules) = (features.context.logs.levels.description, features.context.logs.modules)
+      self.node = features.nodeName
+      configured = node.configuration.logging.level.description
+      levels = features.context.logs.levels.description
+      modules = features.context.logs.modules
       until = try node.monitor().levelsResetAt
     }
   }
@@ -175,7 +181,10 @@ package enum MonitoringOperations {
     let levels: String?
     let seconds: Int?
 
-    package init(levels: String?, seconds: Int?) { (self.levels, self.seconds) = (levels, seconds) }
+    package init(levels: String?, seconds: Int?) {
+      self.levels = levels
+      self.seconds = seconds
+    }
   }
 
   package static let logLevels = NodeOperation(
@@ -211,7 +220,10 @@ package enum MonitoringOperations {
   package struct ConnectionSelection: Codable, Sendable {
     let id, user: String?
 
-    package init(id: String?, user: String?) { (self.id, self.user) = (id, user) }
+    package init(id: String?, user: String?) {
+      self.id = id
+      self.user = user
+    }
   }
 
   package struct ClosedConnections: Codable, Sendable {

@@ -39,10 +39,15 @@ package struct NodeActivity: Codable, Sendable {
   package let cluster: Cluster?
 
   init(_ node: OperatedNode) async throws {
-    let (features, monitor) = (try node.requireRunning(), try node.monitor())
-    let (totals, reports) = (try await monitor.totals(), await monitor.reportsOfOthers())
-    (records, logBytes, consumers) = (totals.log?.records, totals.log?.bytes, totals.log?.consumers)
-    (recordsPerSecond, projectionLag) = (totals.recordsPerSecond, totals.lag)
+    let features = try node.requireRunning()
+    let monitor = try node.monitor()
+    let totals = try await monitor.totals()
+    let reports = await monitor.reportsOfOthers()
+    records = totals.log?.records
+    logBytes = totals.log?.bytes
+    consumers = totals.log?.consumers
+    recordsPerSecond = totals.recordsPerSecond
+    projectionLag = totals.lag
     let compiled = features.started(ProjectionsFeature.self)?.engine.statuses.map(\.projection) ?? []
     let declared = features.started(DeclaredFeature.self)?.catalogue.projections.map(\.name) ?? []
     projections = Set(compiled + declared).count

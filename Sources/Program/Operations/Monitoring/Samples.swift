@@ -13,8 +13,10 @@ package struct Samples: Codable, Sendable {
     var values: [Double?]
   }
 
-  static let (fineStep, fineSpan) = (10, 2 * 3600)
-  static let (coarseStep, coarseSpan) = (120, 2 * 86_400)
+  static let fineStep = 10
+  static let fineSpan = 2 * 3600
+  static let coarseStep = 120
+  static let coarseSpan = 2 * 86_400
   static let fileBytesMaximum = 2 << 20
   private static let startsMaximum = 100
 
@@ -37,7 +39,9 @@ package struct Samples: Codable, Sendable {
       }
       return Row(time: row.time, values: values)
     }
-    (fine, coarse, starts) = (stored.fine.map(converted), stored.coarse.map(converted), stored.starts)
+    fine = stored.fine.map(converted)
+    coarse = stored.coarse.map(converted)
+    starts = stored.starts
   }
 
   package func encoded() throws -> ByteBuffer { try CBOREncoder().encode(self) }
@@ -72,7 +76,8 @@ package struct Samples: Codable, Sendable {
   package func values(of name: String, from start: Int, step: Int, count: Int) -> [Double?] {
     guard let column = names.firstIndex(of: name) else { return [] }
     let rows = step * count <= Self.fineSpan ? fine : coarse + fine.suffix(1)
-    var (sums, counts) = ([Double](repeating: 0, count: count), [Double](repeating: 0, count: count))
+    var sums = [Double](repeating: 0, count: count)
+    var counts = [Double](repeating: 0, count: count)
     for row in rows.reversed() {
       if row.time < start { break }
       let index = (Int(row.time) - start) / step
@@ -102,7 +107,8 @@ package struct Samples: Codable, Sendable {
 
 /// The free space of a disk, and the time for which it lasts.
 struct SpaceForecast {
-  private static let (warningSeconds, errorSeconds): (Int64, Int64) = (7 * 86_400, 4 * 3600)
+  private static let warningSeconds: Int64 = 7 * 86_400
+  private static let errorSeconds: Int64 = 4 * 3600
 
   let freeBytes, totalBytes: UInt64
   let dailyGrowth: Double?

@@ -15,7 +15,9 @@ package struct Series: Sendable {
   let rule: Rule
 
   init(_ name: String, _ metric: String, _ rule: Rule = .rate(status: nil)) {
-    (self.name, self.metric, self.rule) = (name, metric, rule)
+    self.name = name
+    self.metric = metric
+    self.rule = rule
   }
 
   static let appends = Series("appends", "varve_log_records_in_total")
@@ -83,11 +85,13 @@ package struct Series: Sendable {
       histograms.reduce(0) { $0 + Double($1.counts[bucket]) }
     }
     let counts = (0...bounds.count).map { count(now, $0) - count(before, $0) }
-    var (rank, lower) = (counts.reduce(0, +) * share, 0.0)
+    var rank = counts.reduce(0, +) * share
+    var lower = 0.0
     guard rank > 0 else { return nil }
     for (count, upper) in zip(counts, bounds) {
       if rank <= count { return lower + (upper - lower) * rank / count }
-      (rank, lower) = (rank - count, upper)
+      rank = rank - count
+      lower = upper
     }
     return lower
   }

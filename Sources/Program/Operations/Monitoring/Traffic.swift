@@ -37,7 +37,8 @@ final class TrafficMeter: Sendable {
   private let latest = LockedValue<Sample?>(nil)
 
   init(_ scope: FeatureScope) {
-    (features, logger) = (scope.features, scope.logger)
+    features = scope.features
+    logger = scope.logger
     method = PeerMethod("traffic", scope.context.calls)
     method.serve { [weak self] _, _ in self?.rates }
   }

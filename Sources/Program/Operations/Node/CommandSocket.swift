@@ -39,7 +39,8 @@ package final class CommandSocket: Sendable {
     http.health = scope.context.health
     http.limits.bodyBytesMaximum = 1 << 60
     // A command is as slow as the programs in its pipeline, of which one may be a pager.
-    (http.timeouts.body, http.timeouts.response) = (.seconds(365 * 86_400), .seconds(365 * 86_400))
+    http.timeouts.body = .seconds(365 * 86_400)
+    http.timeouts.response = .seconds(365 * 86_400)
     do {
       let server = try HTTPServer(
         http, on: scope.loops, time: scope.time, metrics: MetricRegistry(), logger: scope.logger,

@@ -11,7 +11,8 @@ package enum ContentLines {
   private static let pieceBytes = 6 << 10
 
   package static func encode(_ bytes: ByteBuffer, as member: String = "data_base64") -> ByteBuffer {
-    var (bytes, lines) = (bytes, ByteBuffer())
+    var bytes = bytes
+    var lines = ByteBuffer()
     while !bytes.isEmpty {
       let piece = bytes.split(min(bytes.count, pieceBytes))
       lines.append("{\"\(member)\":\"")
@@ -22,7 +23,8 @@ package enum ContentLines {
   }
 
   package static func decode(_ lines: ByteBuffer) throws -> ByteBuffer {
-    var (lines, bytes) = (lines, ByteBuffer())
+    var lines = lines
+    var bytes = ByteBuffer()
     while let line = lines.takeLine() {
       guard let text = try? JSONValue(parsing: line.readable)["data_base64"]?.string,
         let piece = try? Base64.standard.decode(text)

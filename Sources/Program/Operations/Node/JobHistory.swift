@@ -26,7 +26,10 @@ final class JobHistory: Sendable {
   }
 
   private init(_ jobs: JobTable, _ node: OperatedNode, _ scope: FeatureScope) {
-    (self.jobs, self.node, directory, logger) = (jobs, node, scope.data / "jobs", scope.logger)
+    self.jobs = jobs
+    self.node = node
+    directory = scope.data / "jobs"
+    logger = scope.logger
   }
 
   /// After an error, such as a full disk, the next update writes what is missing.

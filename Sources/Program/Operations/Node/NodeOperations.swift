@@ -100,7 +100,8 @@ package enum NodeOperations {
   ) { _, call in
     let context = try call.node.requireRunning().context
     let logger = context.logger("lifecycle")
-    var (reloaded, failures) = (Reloaded(), [String]())
+    var reloaded = Reloaded()
+    var failures = [String]()
     for step in context.reloadSteps {
       do {
         reloaded.needRestart += try await call.node.blocking { try step.run() }
@@ -135,7 +136,10 @@ package enum NodeOperations {
     /// The time for which the response may wait for the end of the job.
     let waitMs: UInt32?
 
-    package init(id: String, waitMs: UInt32? = nil) { (self.id, self.waitMs) = (id, waitMs) }
+    package init(id: String, waitMs: UInt32? = nil) {
+      self.id = id
+      self.waitMs = waitMs
+    }
   }
 
   package static let listJobs = NodeOperation(

@@ -34,7 +34,9 @@ package enum ScrubOperations {
     let paused: Bool?
 
     package init(kind: Kind, bytesPerSecond: Int? = nil, paused: Bool? = nil) {
-      (self.kind, self.bytesPerSecond, self.paused) = (kind, bytesPerSecond, paused)
+      self.kind = kind
+      self.bytesPerSecond = bytesPerSecond
+      self.paused = paused
     }
   }
 
@@ -113,9 +115,11 @@ package enum ScrubOperations {
   }
 
   private static func report(on kind: Kind, _ call: NodeCall) async throws -> Status {
-    let (status, configuration) = (try await control(of: kind, call).status, call.node.configuration)
+    let status = try await control(of: kind, call).status
+    let configuration = call.node.configuration
     let pass = status.pass
-    var (began, isUnfinished) = (pass?.began, pass != nil && pass?.ended == nil)
+    var began = pass?.began
+    var isUnfinished = pass != nil && pass?.ended == nil
     var interval = configuration.eventLog.scrub.interval
     if kind == .files {
       // Its passes outlast a restart.
@@ -127,7 +131,8 @@ package enum ScrubOperations {
       if cursor.began > 0 && (cursor.last != .start || !isUnfinished) {
         began = Timestamp(seconds: cursor.began / 1000, nanoseconds: 0)
       }
-      (isUnfinished, interval) = (isUnfinished || cursor.last != .start, configuration.files.scrub.interval)
+      isUnfinished = isUnfinished || cursor.last != .start
+      interval = configuration.files.scrub.interval
     }
     let next = began.flatMap { Timestamp(seconds: $0.seconds + interval.components.seconds, nanoseconds: 0) }
     var secondsLeft: Int?

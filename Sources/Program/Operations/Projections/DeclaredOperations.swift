@@ -22,7 +22,10 @@ package enum DeclaredAPI {
     let acceptLoss: Bool
 
     package init(projection: String, text: String, plan: Bool, acceptLoss: Bool) {
-      (self.projection, self.text, self.plan, self.acceptLoss) = (projection, text, plan, acceptLoss)
+      self.projection = projection
+      self.text = text
+      self.plan = plan
+      self.acceptLoss = acceptLoss
     }
   }
 
@@ -42,7 +45,9 @@ package enum DeclaredAPI {
     let tables, topics: Bool
 
     package init(projection: String, tables: Bool, topics: Bool) {
-      (self.projection, self.tables, self.topics) = (projection, tables, topics)
+      self.projection = projection
+      self.tables = tables
+      self.topics = topics
     }
   }
 
@@ -72,7 +77,10 @@ package enum DeclaredAPI {
   package struct Send: Codable, Sendable {
     let projection, to: String
 
-    package init(projection: String, to: String) { (self.projection, self.to) = (projection, to) }
+    package init(projection: String, to: String) {
+      self.projection = projection
+      self.to = to
+    }
   }
 
   package struct Sent: Codable, Sendable {
@@ -120,9 +128,9 @@ package enum DeclaredOperations {
       warnings: declaration.warnings + declaration.warnings(compactedTopics: Set(compacted)))
     if request.plan { return applied }
     let state = try await call.carryOut(plan, in: catalogue).state
-    (applied.revision, applied.offsets, applied.rejected) = (
-      state?.revision.number, state?.tokens.offsets, state?.rejected
-    )
+    applied.revision = state?.revision.number
+    applied.offsets = state?.tokens.offsets
+    applied.rejected = state?.rejected
     return applied
   }
 
@@ -191,7 +199,8 @@ package enum DeclaredOperations {
     example: DeclaredAPI.Send(projection: "shop", to: "orders.rejected"), kind: .job
   ) { request, call in
     let catalogue = try await call.declaredCatalogue(forChange: true)
-    let (projection, topic) = (try catalogue.projection(named: request.projection), try TopicName(request.to))
+    let projection = try catalogue.projection(named: request.projection)
+    let topic = try TopicName(request.to)
     try call.requireReading(projection.topics)
     try call.caller.require(.append, on: .topic(topic.text))
     return DeclaredAPI.Sent(events: try await catalogue.sendRejected(of: projection, to: topic))
@@ -226,7 +235,8 @@ package enum DeclaredOperations {
   static func statuses(_ call: NodeCall, _ stored: StoredProjections) async throws -> [ProjectionAPI.Status] {
     let running = call.node.serving?.started(DeclaredFeature.self)
     let folder = call.node.serving?.started(SettingsFeature.self)?.folder
-    var (lines, fileErrors) = ([ProjectionAPI.Status](), folder?.errors ?? [:])
+    var lines = [ProjectionAPI.Status]()
+    var fileErrors = folder?.errors ?? [:]
     for latest in await stored.declared(call) {
       let projection = running?.catalogue[latest.name]
       var warnings = [projection?.warning, fileErrors.removeValue(forKey: latest.name.text)].compactMap { $0 }
@@ -237,8 +247,10 @@ package enum DeclaredOperations {
           unhandled: status.state?.types.filter { $0.value > 0 } ?? [:],
           sizeBytes: status.sizeBytes, warnings: exchange(&warnings, with: []))
         var line = ProjectionAPI.Status(projection: latest.name.text, declared: details)
-        (line.version, line.programVersion) = ((status.state?.revision ?? latest).number, latest.number)
-        (line.generation, line.loss) = (status.generation?.number ?? 0, status.state?.loss)
+        line.version = (status.state?.revision ?? latest).number
+        line.programVersion = latest.number
+        line.generation = status.generation?.number ?? 0
+        line.loss = status.state?.loss
         line.cause = status.failure.map { "\($0)" }
         let stops = (status.failure as? ProjectionFailure).map { [$0] } ?? []
         let first = lines.count
@@ -325,9 +337,8 @@ extension NodeCall {
     -> DeclaredStatus
   {
     let revision = try await catalogue.apply(plan, by: caller.name)
-    let (name, stored) = (
-      revision.name.text, "revision \(revision.number) of \(revision.name) is stored, but has stopped"
-    )
+    let name = revision.name.text
+    let stored = "revision \(revision.number) of \(revision.name) is stored, but has stopped"
     let outcome = await Result<DeclaredStatus, any Error> {
       try await catalogue.projection(named: name).awaitTables(
         of: revision, progress: replayProgress(of: name))

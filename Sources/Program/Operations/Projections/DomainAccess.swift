@@ -74,7 +74,8 @@ package struct DomainAccess<Decider: Domain>: Sendable {
   /// before the reads on which a command depends.
   @discardableResult
   package func service(_ call: NodeCall, mayCreate: Bool = false) async throws -> DomainService<Decider> {
-    let (node, configuration) = (call.node, call.node.configuration)
+    let node = call.node
+    let configuration = call.node.configuration
     if let refusal = node.notLeader { throw refusal }
     if let service = opened(in: node) as? DomainService<Decider> { return service }
     if let features = node.serving, let reason = try features.reasonForWaiting(of: domain.name) {

@@ -57,7 +57,8 @@ package enum HistoryOperations {
     let position: String
 
     package init(projection: String, position: String) {
-      (self.projection, self.position) = (projection, position)
+      self.projection = projection
+      self.position = position
     }
   }
 
@@ -76,7 +77,8 @@ package enum HistoryOperations {
     guard let position = ConsistencyToken(request.position), position.next > .zero else {
       throw CommandFailure(.usage, "position must be the one after an event, such as orders-0@12")
     }
-    let (partition, offset) = (position.partition, LogOffset(position.next.value - 1))
+    let partition = position.partition
+    let offset = LogOffset(position.next.value - 1)
     let visible = try await call.withQueries { $0.projections(for: $1) }
     let topics = visible.first { $0.name.text == request.projection }?.topics ?? []
     guard topics.contains(partition.topic) else {

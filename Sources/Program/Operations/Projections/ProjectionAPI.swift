@@ -48,7 +48,10 @@ package enum ProjectionAPI {
     let reason: String
 
     package init(projection: String, partition: Int, offset: Int64, reason: String) {
-      (self.projection, self.partition, self.offset, self.reason) = (projection, partition, offset, reason)
+      self.projection = projection
+      self.partition = partition
+      self.offset = offset
+      self.reason = reason
     }
   }
 
@@ -63,7 +66,8 @@ package enum ProjectionAPI {
     let generation: Int
 
     package init(projection: String, generation: Int) {
-      (self.projection, self.generation) = (projection, generation)
+      self.projection = projection
+      self.generation = generation
     }
   }
 
@@ -78,7 +82,8 @@ package enum ProjectionAPI {
     let acceptLoss: Bool
 
     package init(projection: String, acceptLoss: Bool) {
-      (self.projection, self.acceptLoss) = (projection, acceptLoss)
+      self.projection = projection
+      self.acceptLoss = acceptLoss
     }
   }
 
@@ -87,7 +92,10 @@ package enum ProjectionAPI {
     /// A time, an age or an offset.
     let asOf: String
 
-    package init(projection: String, asOf: String) { (self.projection, self.asOf) = (projection, asOf) }
+    package init(projection: String, asOf: String) {
+      self.projection = projection
+      self.asOf = asOf
+    }
   }
 
   package struct Built: Codable, Sendable {
@@ -98,7 +106,10 @@ package enum ProjectionAPI {
     package let replaced: Int?
 
     package init(projection: String, done: String, offsets: Int64, replaced: Int? = nil) {
-      (self.projection, self.done, self.offsets, self.replaced) = (projection, done, offsets, replaced)
+      self.projection = projection
+      self.done = done
+      self.offsets = offsets
+      self.replaced = replaced
     }
   }
 
@@ -115,9 +126,13 @@ package enum ProjectionAPI {
     package let replayed: String?
 
     init(_ compared: Verification.Table, of name: ProjectionName) {
-      (projection, table, holds) = (name.text, compared.live.table, compared.isSame)
-      (rows, rowsReplayed) = (compared.live.rows, compared.replayed.rows)
-      (digest, digestReplayed) = (compared.live.hash, compared.replayed.hash)
+      projection = name.text
+      table = compared.live.table
+      holds = compared.isSame
+      rows = compared.live.rows
+      rowsReplayed = compared.replayed.rows
+      digest = compared.live.hash
+      digestReplayed = compared.replayed.hash
       live = compared.difference.map { $0.left.map($0.text) ?? "(missing)" }
       replayed = compared.difference.map { $0.right.map($0.text) ?? "(missing)" }
     }
@@ -137,7 +152,10 @@ package enum ProjectionAPI {
     package var limit: Int?
     package var cursor, filter, order: String?
 
-    package init(projection: String, table: String) { (self.projection, self.table) = (projection, table) }
+    package init(projection: String, table: String) {
+      self.projection = projection
+      self.table = table
+    }
   }
 }
 

@@ -161,7 +161,8 @@ package enum ProjectionOperations {
     example: Nothing(),
     isAlwaysAvailable: true
   ) { _, call in
-    let (configuration, all) = (call.node.configuration, try Features.projections)
+    let configuration = call.node.configuration
+    let all = try Features.projections
     let enabled = try Features.all.filter { $0.isEnabled(in: configuration) }.flatMap { try $0.projections }
       .filter { !($0 is CaptureProjection) || $0.topic.text == configuration.captureTopic.rawValue }
       .map(\.name)
@@ -421,7 +422,8 @@ struct StoredProjections {
     let needsFence = access == .full && configuration.sharesTablesInCluster
     if needsFence, let refusal = call.node.notLeader { throw refusal }
     let leaderLog = needsFence ? try await call.node.log() : nil
-    let (storage, writer) = (try ReadModelStorage(configuration), call.node.startedLog)
+    let storage = try ReadModelStorage(configuration)
+    let writer = call.node.startedLog
     let kafka =
       writer?.remote as? KafkaRecords ?? KafkaRecords(configuration.eventLog.kafka.log(logger: .disabled))
     return try await TemporaryEventLoop.with { loop in
@@ -458,7 +460,8 @@ struct StoredProjections {
     var lines: [ProjectionAPI.Status] = []
     for token in positions.merging(stops.map { ($0.partition, 0) }, uniquingKeysWith: max).tokens {
       var line = common
-      (line.topic, line.partition) = (token.partition.topic.text, token.partition.index)
+      line.topic = token.partition.topic.text
+      line.partition = token.partition.index
       line.position = token.next.value
       do throws(LogError) {
         line.lag = Int(max(0, try await end(of: token.partition).value - line.position))
@@ -466,7 +469,8 @@ struct StoredProjections {
         line.cause = line.cause ?? error.description
       }
       if let stop = stops.first(where: { $0.partition == token.partition }) {
-        (line.stoppedAt, line.cause) = (stop.offset.value, stop.cause)
+        line.stoppedAt = stop.offset.value
+        line.cause = stop.cause
       }
       lines.append(line)
     }

@@ -20,7 +20,8 @@ package struct LostKeys: Sendable {
     data = configuration.dataPath
     var hasReplacedKeys = false
     for entry in source.entries(of: .secret).values.compactMap(\.last) {
-      let (name, copy) = (entry.key.name, try await source.repository.content(of: entry))
+      let name = entry.key.name
+      let copy = try await source.repository.content(of: entry)
       if let key = SharedKey.allCases.first(where: { $0.path == name }) {
         // A file that cannot be read counts as lost.
         let found = try? files.contents(of: data / name, bytesMaximum: Self.fileBytesMaximum)

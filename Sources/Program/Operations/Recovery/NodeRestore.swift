@@ -37,9 +37,9 @@ package struct NodeRestore {
         .usage, "\(source.repository.location) has the backups of a volume server",
         hint: "name its directories with --volumes")
     }
-    (self.source, self.configuration, data) = (
-      source, configuration, try FilePath(absolute: configuration.data)
-    )
+    self.source = source
+    self.configuration = configuration
+    data = try FilePath(absolute: configuration.data)
     if exchange(&self.configuration.eventLog.engine, with: .segments) == .kafka {
       source.repository.observer.warn(
         "the backup is restored as a single node; `varve log migrate to-kafka` then moves its log under a new topic_prefix"
@@ -66,7 +66,8 @@ package struct NodeRestore {
 
   /// The stores outside the directories that a node has used. The restored node would replace their tables, and delete their later blobs.
   package func usedStores() async throws -> [String] {
-    let (schema, hasBlobs) = (try await usedSchema(), try await hasBlobs())
+    let schema = try await usedSchema()
+    let hasBlobs = try await hasBlobs()
     return [schema, hasBlobs ? "the store of sync.blobs" : nil].compactMap(\.self)
   }
 
@@ -106,7 +107,8 @@ package struct NodeRestore {
 
   /// Computes the tables of built-in projections from a backup, in a temporary directory. Returns the names of those that it has.
   package static func replay(_ names: [String], of source: RestoreSource) async throws -> [String] {
-    let (files, projections) = (LocalFileSystem(), try names.map { try Features.projection(named: $0) })
+    let files = LocalFileSystem()
+    let projections = try names.map { try Features.projection(named: $0) }
     let temporary = FilePath(getenv("TMPDIR").map { String(cString: $0) } ?? "/tmp")
     var configuration = NodeConfiguration()
     configuration.data = try files.createTemporaryDirectory(in: temporary, prefix: "varve-backup-").string
@@ -150,7 +152,8 @@ package struct NodeRestore {
     hint: "pass the configuration of the new node with --config")
 
   private func usedSchema() async throws -> String? {
-    let (storage, topics) = (try ReadModelStorage(configuration), source.last.partitions.map(\.topicID))
+    let storage = try ReadModelStorage(configuration)
+    let topics = source.last.partitions.map(\.topicID)
     guard case .schemas = storage else { return nil }
     return try await TemporaryEventLoop.with { loop in
       try await storage.with(.full, on: loop) { models -> String? in
@@ -168,7 +171,8 @@ package struct NodeRestore {
   }
 
   private func hasBlobs() async throws -> Bool {
-    let (blobs, files) = (configuration.sync.blobs, LocalFileSystem())
+    let blobs = configuration.sync.blobs
+    let files = LocalFileSystem()
     guard configuration.blobStore == .s3 else {
       guard let path = try blobs.path.map({ try FilePath(absolute: $0) }), try files.exists(path) else {
         return false
@@ -231,7 +235,8 @@ package struct NodeRestore {
 
   private func restoreFiles(_ features: Features, _ log: EventLog) async throws {
     guard configuration.files.isEnabled else { throw Self.noDisks }
-    let (context, projections) = (features.context, try await features.running(ProjectionsFeature.self))
+    let context = features.context
+    let projections = try await features.running(ProjectionsFeature.self)
     let disks = try configuration.files.diskSettings(data: data)
     let cluster = try await projections.open(TopologyDomain())
     // The content is written to new disks anyway, so the loss of these events need not cost a file.
@@ -268,7 +273,8 @@ package struct NodeRestore {
   private func rollBackEditedFiles(
     _ stripes: StripeBackup, _ entries: [String: [BackupEntry]], _ log: EventLog
   ) async throws {
-    let (domain, earlier) = (try NamespaceDomain(), source.manifests[0])
+    let domain = try NamespaceDomain()
+    let earlier = source.manifests[0]
     let topicID = try log.topic(domain.topic).id
     guard source.manifests.count == 2,
       let end = earlier.partitions.first(where: { $0.topicID == topicID })?.end,

@@ -59,7 +59,8 @@ package struct RecoveryCompletion {
   private let source: RestoreSource?
 
   package init(_ features: Features, from source: RestoreSource?) {
-    (self.features, self.source) = (features, source)
+    self.features = features
+    self.source = source
   }
 
   package func run() async throws -> RecoveryOperations.Report {
@@ -103,7 +104,8 @@ package struct RecoveryCompletion {
 
   /// A node computes all other tables by itself.
   private func restoreTables(of log: EventLog, _ report: inout RecoveryOperations.Report) async throws {
-    let (loop, data) = (features.context.loops.next(), features.context.data)
+    let loop = features.context.loops.next()
+    let data = features.context.data
     let tables = try await TablesBackup(of: log, on: loop)
     let snapshots = ReadModelDirectory(data / ReadModelStorage.directoryName, files: LocalFileSystem())
     let entries = (source?.entries(of: .tables) ?? [:]).values.compactMap(\.first)

@@ -23,12 +23,14 @@ package struct Survey: Sendable {
   private var isLogReadable = true
 
   package init(of configuration: NodeConfiguration, backup: Manifest?) async throws {
-    (self.configuration, self.backup) = (configuration, backup)
+    self.configuration = configuration
+    self.backup = backup
     let data = configuration.dataPath
     try DataDirectory.requireNodeUser(of: data)
     let lock = data / DataDirectory.lockName
     remains.isRunning = try files.exists(lock) && FileLock.holder(files, of: lock) != nil
-    (remains.hasBackup, remains.isOnKafka) = (backup != nil, configuration.isOnKafka)
+    remains.hasBackup = backup != nil
+    remains.isOnKafka = configuration.isOnKafka
     if RestoreTarget.isUnfinished(data) {
       findings.append(
         ("data", "\(data) has an unfinished restore; any former content is in its folders aside-N"))
@@ -49,7 +51,8 @@ package struct Survey: Sendable {
   // MARK: The log
 
   private mutating func examineLog() throws {
-    let (data, path) = (configuration.dataPath, configuration.logDirectories.log)
+    let data = configuration.dataPath
+    let path = configuration.logDirectories.log
     guard try ClusterDirectory(in: data).hasPartitions() else {
       return findings.append(("data", "\(data) has no log"))
     }
@@ -106,7 +109,8 @@ package struct Survey: Sendable {
     _ ends: [PartitionID: Int64], of topics: [TopicDescription], with backup: Manifest
   ) {
     let names = Dictionary(topics.map { ($0.id, $0.name) }) { first, _ in first }
-    var (lacking, later) = (0, 0)
+    var lacking = 0
+    var later = 0
     for extent in backup.partitions {
       // The disks of a single node complete the topics of which they have copies.
       guard let name = names[extent.topicID], remains.isMember || CopiedTopic(rawValue: name.text) == nil,
@@ -155,9 +159,8 @@ package struct Survey: Sendable {
     var addresses = remains.log == .lost ? try (backup?.nodes ?? []).map { try HostPort(parsing: $0) } : []
     if remains.isMember {
       let directory = ClusterDirectory(in: configuration.dataPath)
-      let (known, stored) = (
-        try directory.leadership(), try ReplicaRecord.read(in: directory.log, files: files)
-      )
+      let known = try directory.leadership()
+      let stored = try ReplicaRecord.read(in: directory.log, files: files)
       let names = known.inSync.map { known.roster.name(of: $0.node) }.joined(separator: ", ")
       let isInSync = isLogReadable && known.inSync.contains { $0.replica == stored?.replica }
       findings += [

@@ -28,7 +28,10 @@ package enum SyncOperations {
     let client: String?
 
     package init(space: String, server: String?, rootKey: String? = nil, client: String? = nil) {
-      (self.space, self.server, self.rootKey, self.client) = (space, server, rootKey, client)
+      self.space = space
+      self.server = server
+      self.rootKey = rootKey
+      self.client = client
     }
   }
 
@@ -289,7 +292,8 @@ package enum SyncOperations {
   ) { (request, call) -> Transfer in
     let settings = try request.settings(for: call)
     let spaces = try await call.spaces.service(call)
-    let (file, isOwner) = (call.kekFile, call.caller.rights == nil)
+    let file = call.kekFile
+    let isOwner = call.caller.rights == nil
     let keys = try await spaces.read { tables throws(DatabaseError) in
       try await SyncQueries(tables).federationKeys()
     }

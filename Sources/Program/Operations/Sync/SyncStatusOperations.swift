@@ -37,12 +37,17 @@ package enum SyncStatusOperations {
     package let records, files, bytes: Int?
 
     fileprivate init(_ stored: StoredSpace, _ totals: SpaceTotals?) {
-      (space, client) = ("\(stored.id.uuid)", stored.client)
+      space = "\(stored.id.uuid)"
+      client = stored.client
       isShared = stored.isOrphaned ? !stored.id.isDerived : stored.rootKey != nil
-      (cursor, keyGeneration, membershipEntries) = (stored.cursor.value, stored.keyGeneration, stored.members)
+      cursor = stored.cursor.value
+      keyGeneration = stored.keyGeneration
+      membershipEntries = stored.members
       homeServer = stored.homeServer
       created = Timestamp(nanoseconds: Int64(clamping: Int128(stored.created) * 1_000_000))
-      (records, files, bytes) = (totals?.records, totals?.files, totals.map { $0.recordBytes + $0.fileBytes })
+      records = totals?.records
+      files = totals?.files
+      bytes = totals.map { $0.recordBytes + $0.fileBytes }
     }
   }
 
@@ -53,7 +58,8 @@ package enum SyncStatusOperations {
     "sync spaces list", .get, "/sync/spaces", right: .node, "List the spaces with their sizes.",
     example: ListRequest()
   ) { (request, call) -> Page<Space> in
-    let (limit, last) = (try request.checkedLimit(), try request.lastKey().map(SyncOperations.spaceID))
+    let limit = try request.checkedLimit()
+    let last = try request.lastKey().map(SyncOperations.spaceID)
     let (items, hasMore, total) = try await call.spaces.read(call) {
       tables throws(DatabaseError) -> ([Space], Bool, Int) in
       let queries = SyncQueries(tables)
@@ -104,7 +110,8 @@ package enum SyncStatusOperations {
     "List the trusted servers with their keys and quotas.",
     example: ListRequest()
   ) { (request, call) -> Page<Server> in
-    let (federation, now) = (call.node.configuration.sync.federation, SystemTime().wall.milliseconds)
+    let federation = call.node.configuration.sync.federation
+    let now = SystemTime().wall.milliseconds
     let metric = "varve_sync_forwarded_calls_total"
     let readings = call.node.serving?.context.metrics.read([metric])[metric] ?? []
     let servers = try await call.spaces.read(call) { tables throws(DatabaseError) -> [Server] in
@@ -112,7 +119,8 @@ package enum SyncStatusOperations {
       for domain in Set(federation.trusted.map(\.domain)) {
         let usage =
           try await SyncQueries(tables).usage(of: domain.name, at: now)?.usage ?? PeerUsage(of: domain.name)
-        let (quota, calls) = (federation.quota, readings.filter { $0.labels.first == domain.name })
+        let quota = federation.quota
+        let calls = readings.filter { $0.labels.first == domain.name }
         func sum(_ readings: [MetricReading]) -> Int { readings.reduce(0) { $0 + Int($1.value) } }
         servers.append(
           Server(

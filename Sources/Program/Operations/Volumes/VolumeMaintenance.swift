@@ -137,7 +137,8 @@ package struct LocalVolumes: Sendable {
     switch state {
     case .readOnly:
       var request = VolumeServerPb_VolumeMarkReadonlyRequest()
-      (request.volumeID, request.persist) = (volume, true)
+      request.volumeID = volume
+      request.persist = true
       _ = try await client().volumeMarkReadonly(request)
     case .writable:
       var request = VolumeServerPb_VolumeMarkWritableRequest()
@@ -168,14 +169,18 @@ package struct LocalVolumes: Sendable {
     var result = VolumeMaintenance.Scrubbed()
     if hasShards {
       var request = VolumeServerPb_ScrubEcVolumeRequest()
-      (request.volumeIds, request.mode) = ([volume], .full)
+      request.volumeIds = [volume]
+      request.mode = .full
       let found = try await client().scrubEcVolume(request)
-      (result.needles, result.isDamaged) = (Int(clamping: found.totalFiles), !found.brokenVolumeIds.isEmpty)
-      (result.damagedShards, result.findings) = (found.brokenShardInfos.map(\.shardID), found.details)
+      result.needles = Int(clamping: found.totalFiles)
+      result.isDamaged = !found.brokenVolumeIds.isEmpty
+      result.damagedShards = found.brokenShardInfos.map(\.shardID)
+      result.findings = found.details
     }
     if !hasShards || server.store.volume(id) != nil {
       var request = VolumeServerPb_ScrubVolumeRequest()
-      (request.volumeIds, request.mode) = ([volume], .full)
+      request.volumeIds = [volume]
+      request.mode = .full
       let found = try await client().scrubVolume(request)
       result.needles += Int(clamping: found.totalFiles)
       result.findings += found.details
@@ -189,11 +194,14 @@ package struct LocalVolumes: Sendable {
       throw CommandFailure.notFound("\(server.identity.id) has no mounted shards of volume \(volume)")
     }
     var request = VolumeServerPb_VolumeEcShardsRebuildRequest()
-    (request.volumeID, request.collection) = (volume, collection)
+    request.volumeID = volume
+    request.collection = collection
     let shards = try await client().volumeEcShardsRebuild(request).rebuiltShardIds
     return try await loop.runUncancelled {
       var mount = VolumeServerPb_VolumeEcShardsMountRequest()
-      (mount.volumeID, mount.collection, mount.shardIds) = (volume, collection, shards)
+      mount.volumeID = volume
+      mount.collection = collection
+      mount.shardIds = shards
       if !shards.isEmpty { _ = try await client().volumeEcShardsMount(mount) }
       return VolumeMaintenance.Rebuilt(shards: shards)
     }

@@ -19,7 +19,8 @@ package enum VolumeOperations {
     package var cursor, filter, order: String?
 
     package init(server: String? = nil, volume: UInt32? = nil) {
-      (self.server, self.volume) = (server, volume)
+      self.server = server
+      self.volume = volume
     }
   }
 
@@ -38,14 +39,27 @@ package enum VolumeOperations {
     package let cameAt, changedAt: Int64
 
     fileprivate init(_ mapped: MappedVolume) {
-      let (about, condition) = (mapped.description, mapped.condition)
-      (server, volume, state) = (mapped.server, mapped.id.rawValue, mapped.state.rawValue)
-      (seals, collection, replication) = (condition.seals.words, about.collection, about.replication)
-      (ttl, disk) = (about.ttl, about.diskType.isEmpty ? "hdd" : about.diskType)
-      (directory, source, version) = (about.directory, mapped.source, about.needleVersion)
-      (dataBytes, needles, vacuums) = (condition.dataBytes, condition.needles, condition.vacuums)
-      (deletedNeedles, deletedBytes) = (condition.deletedNeedles, condition.deletedBytes)
-      (faults, cameAt, changedAt) = (mapped.faults, mapped.firstSeen, mapped.changed)
+      let about = mapped.description
+      let condition = mapped.condition
+      server = mapped.server
+      volume = mapped.id.rawValue
+      state = mapped.state.rawValue
+      seals = condition.seals.words
+      collection = about.collection
+      replication = about.replication
+      ttl = about.ttl
+      disk = about.diskType.isEmpty ? "hdd" : about.diskType
+      directory = about.directory
+      source = mapped.source
+      version = about.needleVersion
+      dataBytes = condition.dataBytes
+      needles = condition.needles
+      vacuums = condition.vacuums
+      deletedNeedles = condition.deletedNeedles
+      deletedBytes = condition.deletedBytes
+      faults = mapped.faults
+      cameAt = mapped.firstSeen
+      changedAt = mapped.changed
     }
   }
 
@@ -63,12 +77,20 @@ package enum VolumeOperations {
 
     fileprivate init(_ mapped: MappedShards) {
       let about = mapped.description
-      (server, volume, state) = (mapped.server, about.id.rawValue, "shards")
-      (shards, unmountedShards) = (about.mounted.numbers, about.unmounted.numbers)
-      (collection, disk) = (about.collection, about.diskType.isEmpty ? "hdd" : about.diskType)
-      (directory, source) = (about.directory, mapped.source)
-      (dataShards, parityShards, cutAtNs) = (about.dataShards, about.parityShards, about.cutAt)
-      (cameAt, changedAt) = (mapped.firstSeen, mapped.changed)
+      server = mapped.server
+      volume = about.id.rawValue
+      state = "shards"
+      shards = about.mounted.numbers
+      unmountedShards = about.unmounted.numbers
+      collection = about.collection
+      disk = about.diskType.isEmpty ? "hdd" : about.diskType
+      directory = about.directory
+      source = mapped.source
+      dataShards = about.dataShards
+      parityShards = about.parityShards
+      cutAtNs = about.cutAt
+      cameAt = mapped.firstSeen
+      changedAt = mapped.changed
     }
   }
 
@@ -91,9 +113,10 @@ package enum VolumeOperations {
       // The numbers may come from another server.
       func limited(_ count: Int) -> Int { min(max(0, count), ShardNumbers.countMaximum) }
       let about = places[0]
-      (volume, collection, dataShards, cutAtNs) = (
-        about.volume, about.collection, limited(about.dataShards), about.cutAtNs
-      )
+      volume = about.volume
+      collection = about.collection
+      dataShards = limited(about.dataShards)
+      cutAtNs = about.cutAtNs
       shards = (0..<limited(dataShards + limited(about.parityShards))).map { number in
         Shard(shard: number, servers: places.filter { $0.shards.contains(number) }.map(\.server))
       }

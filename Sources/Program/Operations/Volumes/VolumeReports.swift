@@ -69,7 +69,8 @@ package enum VolumeReports {
 
 extension VolumeReports.Report {
   package init(_ report: VolumeReport) {
-    (server, unmounted) = (report.server, report.unmounted.map(\.rawValue))
+    server = report.server
+    unmounted = report.unmounted.map(\.rawValue)
     volumes = report.volumes.map { VolumeReports.Volume($0) }
     shards = report.shards.map { VolumeReports.Shards($0) }
   }
@@ -88,19 +89,35 @@ extension VolumeReports.Report {
 
 extension VolumeReports.Volume {
   fileprivate init(_ reported: ReportedVolume) {
-    let (about, condition) = (reported.description, reported.condition)
-    (volume, version) = (reported.id.rawValue, UInt32(clamping: about.needleVersion))
-    (collection, replication, ttl) = (about.collection, about.replication, about.ttl)
-    (disk, directory, seals) = (about.diskType, about.directory, condition.seals.words)
-    (dataBytes, needles) = (UInt64(clamping: condition.dataBytes), UInt64(clamping: condition.needles))
+    let about = reported.description
+    let condition = reported.condition
+    volume = reported.id.rawValue
+    version = UInt32(clamping: about.needleVersion)
+    collection = about.collection
+    replication = about.replication
+    ttl = about.ttl
+    disk = about.diskType
+    directory = about.directory
+    seals = condition.seals.words
+    dataBytes = UInt64(clamping: condition.dataBytes)
+    needles = UInt64(clamping: condition.needles)
     deletedNeedles = UInt64(clamping: condition.deletedNeedles)
     deletedBytes = UInt64(clamping: condition.deletedBytes)
-    (vacuums, faults) = (UInt32(clamping: condition.vacuums), reported.faults.map { UInt32(clamping: $0) })
+    vacuums = UInt32(clamping: condition.vacuums)
+    faults = reported.faults.map { UInt32(clamping: $0) }
     switch reported.origin {
-    case .found: (origin, source) = (.found, nil)
-    case .created: (origin, source) = (.created, nil)
-    case .decoded: (origin, source) = (.decoded, nil)
-    case .received(let server): (origin, source) = (.received, server)
+    case .found:
+      origin = .found
+      source = nil
+    case .created:
+      origin = .created
+      source = nil
+    case .decoded:
+      origin = .decoded
+      source = nil
+    case .received(let server):
+      origin = .received
+      source = server
     }
   }
 
@@ -132,16 +149,28 @@ extension VolumeReports.Volume {
 extension VolumeReports.Shards {
   fileprivate init(_ reported: ReportedShards) {
     let about = reported.description
-    (volume, collection, disk, directory) = (
-      about.id.rawValue, about.collection, about.diskType, about.directory
-    )
-    (dataShards, parityShards) = (UInt8(clamping: about.dataShards), UInt8(clamping: about.parityShards))
-    (cutAtNs, shards, unmountedShards) = (about.cutAt, about.mounted.numbers, about.unmounted.numbers)
+    volume = about.id.rawValue
+    collection = about.collection
+    disk = about.diskType
+    directory = about.directory
+    dataShards = UInt8(clamping: about.dataShards)
+    parityShards = UInt8(clamping: about.parityShards)
+    cutAtNs = about.cutAt
+    shards = about.mounted.numbers
+    unmountedShards = about.unmounted.numbers
     switch reported.origin {
-    case .found: (origin, source) = (.found, nil)
-    case .encoded: (origin, source) = (.encoded, nil)
-    case .rebuilt: (origin, source) = (.rebuilt, nil)
-    case .received(let server): (origin, source) = (.received, server)
+    case .found:
+      origin = .found
+      source = nil
+    case .encoded:
+      origin = .encoded
+      source = nil
+    case .rebuilt:
+      origin = .rebuilt
+      source = nil
+    case .received(let server):
+      origin = .received
+      source = server
     }
   }
 

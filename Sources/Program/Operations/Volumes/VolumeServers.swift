@@ -138,7 +138,8 @@ package struct VolumeServers: Sendable {
     of route: OperationRoute, volume: UInt32?, from client: AdminClient, time: any TimeSource
   ) async throws -> [Item] {
     try await within(timeout, time) {
-      var (selection, items) = (VolumeOperations.Selection(volume: volume), [Item]())
+      var selection = VolumeOperations.Selection(volume: volume)
+      var items = [Item]()
       selection.limit = ListRequest.limitMaximum
       for _ in 0..<pagesMaximum {
         let page = try await client.perform(route, try JSONValue(encoding: selection)).response.decoded(

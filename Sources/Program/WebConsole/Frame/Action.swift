@@ -18,7 +18,9 @@ struct Action: Sendable {
     _ name: String, _ label: String, _ operation: NodeOperation<Request, Response>,
     _ describe: @escaping @Sendable (PageCall, inout Form<Request, Response>) async throws -> Void
   ) {
-    (self.name, self.label, route) = (name, label, operation.route)
+    self.name = name
+    self.label = label
+    route = operation.route
     respond = { request in
       var form = Form<Request, Response>(title: label, submit: label)
       try await describe(request, &form)
@@ -131,7 +133,10 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
   private var acceptsGrowth = false
 
   init(_ form: Form<Request, Response>, _ operation: NodeOperation<Request, Response>, _ request: PageCall) {
-    (self.form, self.operation, self.request, view) = (form, operation, request, View(form.title))
+    self.form = form
+    self.operation = operation
+    self.request = request
+    view = View(form.title)
     // Browsers leave out a checkbox that is off, while a `submitButton` has no fields at all.
     let wasShown = request.field("_shown") != nil
     for field in form.fields {
@@ -229,7 +234,8 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
     let announced = request.field("_loss_amount").flatMap { Int($0) } ?? 0
     if id == loss.id && loss.amount <= announced { return nil }
     // Growth is reported only once, or a topic that is being written could never be deleted.
-    (view.status, acceptsGrowth) = (409, id == loss.id)
+    view.status = 409
+    acceptsGrowth = id == loss.id
     let reason: Markup =
       acceptsGrowth
       ? "more was added while the form was open. Submit again to delete it all, including what is added until then."
@@ -241,7 +247,8 @@ private struct FormPage<Request: Codable & Sendable, Response: Codable & Sendabl
   private mutating func conflicts() -> Markup? {
     var rows: [(field: Field, typed: String)] = []
     for field in form.fields where form.detectsChanges {
-      let (current, typed) = (field.value ?? "", values[field.name] ?? "")
+      let current = field.value ?? ""
+      let typed = values[field.name] ?? ""
       guard let shown = request.field("_was.\(field.name)"), shown != current, typed != current else {
         continue
       }

@@ -16,7 +16,8 @@ enum Assets {
   static func link(_ name: String) -> Link { Link("assets", digest, name) }
 
   private static let files: [String: ByteBuffer] = {
-    var (files, next) = ([String: ByteBuffer](), console_assets())
+    var files = [String: ByteBuffer]()
+    var next = console_assets()
     while let name = next.pointee.name.map({ String(cString: $0) }), let text = next.pointee.text {
       // The style sheets become one, which saves requests.
       files[name.hasSuffix(".css") ? "console.css" : name, default: ByteBuffer()].append(
@@ -37,7 +38,8 @@ enum Assets {
 
   private static func respond(to exchange: inout Exchange) async throws {
     let path = try exchange.request.pathSegments()
-    let (name, acceptsGzip) = (path[2], exchange.request.acceptsGzip)
+    let name = path[2]
+    let acceptsGzip = exchange.request.acceptsGzip
     guard let body = try (acceptsGzip ? compressed.get() : files)[name] else { throw HTTPError.notFound() }
     // During an upgrade, a load balancer may send the request for another release's asset here. That must not be cached.
     if path[1] == digest { exchange.fields.set("Cache-Control", "public, max-age=31536000, immutable") }

@@ -121,7 +121,8 @@ extension Markup {
     guard job.state == .running, let step = job.progress else { return state(of: job) }
     let isBytes = step.unit == "bytes"
     func amount(_ count: Int?) -> Markup { isBytes ? "\(bytes: count)" : "\(number: count)" }
-    var (words, range) = (amount(step.done), Markup())
+    var words = amount(step.done)
+    var range = Markup()
     if let total = step.total, total > 0 {
       words += " of \(amount(total))"
       range = " value='\(step.done)' max='\(total)'"

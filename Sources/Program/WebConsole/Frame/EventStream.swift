@@ -19,7 +19,9 @@ final class EventStream: Sendable {
 
   fileprivate init(_ request: PageCall) {
     lastID = request.head.fields["last-event-id"] ?? request["last_event_id"]
-    (session, caller, root) = (request.visitor.sessionID, request.caller, request.head.root)
+    session = request.visitor.sessionID
+    caller = request.caller
+    root = request.head.root
   }
 
   /// Sends an event. There is no queue: this waits while the reader is slow.

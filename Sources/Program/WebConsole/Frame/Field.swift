@@ -64,8 +64,10 @@ struct Field: Sendable {
 
   /// - Parameter form: distinguishes the IDs of a dialog's fields from those of the page behind it.
   func markup(_ value: String?, form: String, error: String? = nil) -> Markup {
-    let (id, value) = ("\(form)-\(name)", value ?? "")
-    var (attributes, notes): (Markup, Markup) = ("id='\(id)' name='\(value: name)'", "")
+    let id = "\(form)-\(name)"
+    let value = value ?? ""
+    var attributes: Markup = "id='\(id)' name='\(value: name)'"
+    var notes: Markup = ""
     if isRequired { attributes += " required" }
     if let placeholder { attributes += " placeholder='\(placeholder)'" }
     if let error {
@@ -104,5 +106,8 @@ struct Field: Sendable {
 struct FieldError: Error {
   let name, message: String
 
-  init(_ name: String, _ message: String) { (self.name, self.message) = (name, message) }
+  init(_ name: String, _ message: String) {
+    self.name = name
+    self.message = message
+  }
 }

@@ -22,7 +22,10 @@ struct View: Sendable {
   var scripts: [String] = []
   var status: HTTPStatus = 200
 
-  init(_ title: String, summary: Markup = "") { (self.title, self.summary) = (title, summary) }
+  init(_ title: String, summary: Markup = "") {
+    self.title = title
+    self.summary = summary
+  }
 
   /// The page that stands in for one that has failed.
   init(_ problem: Problem, entry: MenuEntry?, health: HealthReport) {
@@ -33,7 +36,8 @@ struct View: Sendable {
         guard case .notReady(let reason) = component.state else { return nil }
         return (component.name, .text(reason))
       }
-      (state, body) = (.state(.busy, "starting"), .panel("Progress", .facts(waiting)))
+      state = .state(.busy, "starting")
+      body = .panel("Progress", .facts(waiting))
     } else {
       self.init(
         problem.status == 403 ? "Not allowed" : problem.status == 404 ? "Not found" : "The request failed")

@@ -29,7 +29,8 @@ struct Markup: ExpressibleByStringInterpolation, Equatable, Sendable {
 
   /// - Parameter root: the relative path from the page to the console's root, such as `../`.
   func rendered(root: String) -> ByteBuffer {
-    var (html, output) = (html, ByteBuffer(capacity: html.utf8.count))
+    var html = html
+    var output = ByteBuffer(capacity: html.utf8.count)
     html.withUTF8 { bytes in
       guard var start = UnsafeRawPointer(bytes.baseAddress) else { return }
       let end = start + bytes.count
@@ -118,7 +119,8 @@ extension Markup.StringInterpolation {
 
   mutating func appendInterpolation(number: (some BinaryInteger)?) {
     guard let number else { return html += Self.missing }
-    var (digits, groups) = (number.magnitude.description[...], "")
+    var digits = number.magnitude.description[...]
+    var groups = ""
     while digits.count > 3 {
       groups = ",\(digits.suffix(3))\(groups)"
       digits = digits.dropLast(3)
@@ -150,7 +152,8 @@ extension Markup.StringInterpolation {
 
   private mutating func append(_ time: Timestamp?, clockLength: Int) {
     guard let text = time?.description else { return html += Self.missing }
-    let (date, clock) = (text.prefix(10), text.dropFirst(11).prefix(clockLength))
+    let date = text.prefix(10)
+    let clock = text.dropFirst(11).prefix(clockLength)
     html += "<time datetime='\(date)T\(clock)Z'>\(date) \(clock)Z</time>"
   }
 

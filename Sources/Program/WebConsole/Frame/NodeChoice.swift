@@ -14,7 +14,10 @@ struct NodeChoice {
     self.request = request
     guard request.allows(NodeOperations.overview) else { return }
     let overview = try await request.call(NodeOperations.overview, Nothing())
-    if overview.dataNodes.count > 1 { (names, own) = (overview.dataNodes, overview.name) }
+    if overview.dataNodes.count > 1 {
+      names = overview.dataNodes
+      own = overview.name
+    }
   }
 
   /// True if `collect` combines several nodes.
@@ -25,10 +28,8 @@ struct NodeChoice {
     let (choices, current): ([String?], String?) =
       offersAll ? ([nil] + names, request.node) : (names, request.node ?? own)
     let links = choices.map { name -> Markup in
-      let (link, mark) = (
-        request.link.with("cursor", nil).with("on", name),
-        Markup.when(name == current, " aria-current='true'")
-      )
+      let link = request.link.with("cursor", nil).with("on", name)
+      let mark = Markup.when(name == current, " aria-current='true'")
       return "<a class='button small' href='\(link)'\(mark)>\(name ?? "All nodes")</a> "
     }
     return .when(!names.isEmpty, "<nav class='row' aria-label='Choice of node'>\(links)</nav>")
@@ -55,7 +56,8 @@ struct NodeChoice {
       for await result in group { results.append(result) }
       return results.sorted { $0.0 < $1.0 }
     }
-    var (rows, missing) = ([(node: String?, item: Item)](), Markup())
+    var rows = [(node: String?, item: Item)]()
+    var missing = Markup()
     for (name, result) in results {
       do { rows += try result.get().map { (name, $0) } } catch  where name != own {
         missing += .notice(.warning, "This list leaves out \(name): \(prose: request.problem(error).detail).")

@@ -41,10 +41,14 @@ struct PageCall: Sendable {
   init(_ gate: ConsoleGate, _ visitor: Visitor, _ exchange: borrowing Exchange, path: [String: String]) throws
   {
     let head = exchange.request
-    (self.visitor, self.head, self.path) = (visitor, head, path)
-    (id, time) = (exchange.id.description, gate.context.time)
+    self.visitor = visitor
+    self.head = head
+    self.path = path
+    id = exchange.id.description
+    time = gate.context.time
     logger = gate.context.logger("admin")
-    (link, query) = (try head.link(), try head.queryParameters())
+    link = try head.link()
+    query = try head.queryParameters()
     origin = "\(exchange.scheme.rawValue)://\(head.authority ?? "localhost")"
     let isRead = head.method == .get || head.method == .head
     state = LockedValue(State(isVerified: isRead, position: head.cookie("varve-position")))
@@ -101,7 +105,12 @@ struct PageCall: Sendable {
   }
 
   /// Derives the idempotency keys of the following changes from that of a form.
-  func beginChanges(key: String?) { state.withLock { ($0.formKey, $0.warnings) = (key, []) } }
+  func beginChanges(key: String?) {
+    state.withLock {
+      $0.formKey = key
+      $0.warnings = []
+    }
+  }
 
   /// Leads to a page that reflects the changes of this request, and shows their warnings.
   func redirect(to link: Link, message: String) -> Redirect {

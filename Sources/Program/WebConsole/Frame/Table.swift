@@ -54,7 +54,9 @@ struct Table<Item> {
   func markup(_ items: [Item], next: String?, total: Int? = nil, _ request: PageCall) -> Markup {
     let first = request.link.with("cursor", nil)
     let isFiltered = search != nil && request["q"] != nil
-    var (body, table, links) = (Markup(), self, [Markup]())
+    var body = Markup()
+    var table = self
+    var links = [Markup]()
     if let search, isFiltered || !items.isEmpty {
       let kept = first.with("q", nil).parameterNames
       let field = Field.text("q", search, placeholder: search)
@@ -88,10 +90,12 @@ struct Table<Item> {
   }
 
   private func heading(of column: Column, _ request: PageCall?) -> Markup {
-    var (label, sort) = (Markup.text(column.heading), Markup())
+    var label = Markup.text(column.heading)
+    var sort = Markup()
     if column.style == .actions { label = "<span class='hidden-label'>Actions</span>" }
     if let request, let member = column.order {
-      let (ascends, descends) = (request["order"] == member, request["order"] == "-\(member)")
+      let ascends = request["order"] == member
+      let descends = request["order"] == "-\(member)"
       // Of numbers, the largest are usually the interesting ones.
       let willDescend = ascends || (column.style == .number && !descends)
       let order = willDescend ? "-\(member)" : member

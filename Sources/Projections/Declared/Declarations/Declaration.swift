@@ -78,7 +78,9 @@ public struct Declaration: Sendable {
   }
 
   private init(empty name: ProjectionName, text: String, schemas: EventSchemas) {
-    (self.name, self.text, self.schemas) = (name, text, schemas)
+    self.name = name
+    self.text = text
+    self.schemas = schemas
   }
 
   public var topics: [TopicName] { inputs.map(\.topic) }

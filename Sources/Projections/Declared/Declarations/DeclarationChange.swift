@@ -47,7 +47,8 @@ extension Declaration {
   }
 
   private func handlerDifference(from old: Declaration, seenTypes: Set<String>?) -> String? {
-    let (before, after) = (old.treatments, treatments)
+    let before = old.treatments
+    let after = treatments
     let changed = Set(before.keys).union(after.keys).filter { before[$0] != after[$0] }
     let labels = changed.compactMap { events -> String? in
       switch events {
@@ -65,7 +66,8 @@ extension Declaration {
     var steps: [EventSelector.Events: [String]] = [:]
     for type in ignoredTypes { steps[.types([type])] = ["ignore", type] }
     for handler in handlers {
-      let (selector, step) = (handler.selector, [handler.selector.topic?.text ?? "", handler.fingerprint])
+      let selector = handler.selector
+      let step = [handler.selector.topic?.text ?? "", handler.fingerprint]
       if selector.types.isEmpty { steps[selector.events, default: []] += step }
       for type in selector.types { steps[.types([type]), default: []] += step + [type] }
     }

@@ -34,7 +34,8 @@ public struct DeclarationDraft {
         base = "\(suffix)_\(base)"
       }
       if SQLChecker.isReserved(base) { base += "_" + suffix }
-      var (name, number) = (base, 1)
+      var name = base
+      var number = 1
       while !taken.insert(name).inserted {
         number += 1
         name = "\(base)_\(number)"
@@ -79,7 +80,9 @@ public struct DeclarationDraft {
 
   private mutating func add(_ type: EventSample.EventType, named title: String) {
     var names = Names(taken: ["record_key", "event_partition", "event_offset", "event_time", "element"])
-    var (columns, arrays, omitted) = ([Column](), [String: [Column]](), [String]())
+    var columns = [Column]()
+    var arrays = [String: [Column]]()
+    var omitted = [String]()
     for (index, var field) in type.fields.map(\.field).enumerated() {
       let parts = field.path.description.split(separator: "[*]", omittingEmptySubsequences: false)
       let array = field.path.isRepeated ? String(parts[0]) : nil
@@ -98,9 +101,8 @@ public struct DeclarationDraft {
       columns.filter { $0.name != key[0].name } + [
         Column(name: "event_time", value: "_time", type: .timestamptz)
       ]
-    let (table, events) = (
-      tables.make(from: title, suffix: "events"), type.name.map(EventSelector.quoted) ?? "*"
-    )
+    let table = tables.make(from: title, suffix: "events")
+    let events = type.name.map(EventSelector.quoted) ?? "*"
     let omission = omitted.isEmpty ? "" : "\n" + Self.list("-- Not included: ", omitted, ".", indent: "-- ")
     paragraphs += [
       "-- \(comment)\(omission)\n" + Self.create(table, key, values),
@@ -108,10 +110,8 @@ public struct DeclarationDraft {
     ]
     let handler = paragraphs.count - 1
     for (array, columns) in arrays.sorted(by: { $0.key < $1.key }) {
-      let (child, childKey) = (
-        tables.make(from: "\(table) \(array)", suffix: "items"),
-        key + [Column(name: "element", value: "_index")]
-      )
+      let child = tables.make(from: "\(table) \(array)", suffix: "items")
+      let childKey = key + [Column(name: "element", value: "_index")]
       // The array of a later event may be shorter.
       if key.count == 1 {
         paragraphs[handler] += "\ndelete from \(child) where \(key[0].name) = \(key[0].parameter);"
@@ -168,7 +168,8 @@ public struct DeclarationDraft {
   private static func list(_ opening: String, _ items: [String], _ closing: String, indent: String = "  ")
     -> String
   {
-    var (text, line) = ("", opening + (items.first ?? ""))
+    var text = ""
+    var line = opening + (items.first ?? "")
     for item in items.dropFirst() {
       if line.count + item.count < lineWidth {
         line += ", " + item

@@ -26,7 +26,10 @@ struct DeclarationParser {
   private var readerParts: [String] = []
 
   init(_ empty: Declaration, _ file: SourceFile, samples: [TopicName: EventSample]) {
-    (declaration, sections, errors, self.samples) = (empty, file.sections, file.errors, samples)
+    declaration = empty
+    sections = file.sections
+    errors = file.errors
+    self.samples = samples
   }
 
   mutating func parse() throws(DeclarationError) -> Declaration {
@@ -53,9 +56,8 @@ struct DeclarationParser {
       do { try parseOrder(directive) } catch { errors.append(error) }
     }
     guard errors.isEmpty else { throw DeclarationError(declaration.name.text, errors, in: declaration.text) }
-    (declaration.schema.inputs, declaration.schema.selectors) = (
-      declaration.inputs, declaration.handlers.map(\.selector)
-    )
+    declaration.schema.inputs = declaration.inputs
+    declaration.schema.selectors = declaration.handlers.map(\.selector)
     declaration.fingerprint = declaration.wholeFingerprint(readerParts: readerParts)
     declaration.warnings = Diagnostic.list(
       .warning, emptyTables + declaration.mismatches(with: samples), in: declaration.text)

@@ -86,11 +86,13 @@ extension Declaration {
   func mismatches(with samples: [TopicName: EventSample]) -> [SourceError] {
     var found: [SourceError] = []
     for handler in handlers {
-      let (selector, offset) = (handler.selector, handler.source.offset)
+      let selector = handler.selector
+      let offset = handler.source.offset
       // The names in protobuf events have been checked against their schemas.
       if inputs.contains(where: { $0.isProtobuf && selector.reads($0.topic) }) { continue }
       let sampled = selector.sampledTypes(in: samples)
-      let (names, events) = (sampled.compactMap(\.name), sampled.reduce(0) { $0 + $1.count })
+      let names = sampled.compactMap(\.name)
+      let events = sampled.reduce(0) { $0 + $1.count }
       for type in selector.types where events > 0 && !names.contains(type) {
         found.append(
           SourceError(

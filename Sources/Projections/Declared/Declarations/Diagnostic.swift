@@ -32,13 +32,13 @@ public struct Diagnostic: Codable, Hashable, Sendable {
       $0 == "\u{FEFF}"
     }
     let after = String(decoding: bytes[offset..<end], as: UTF8.self).unicodeScalars
-    let (left, right) = (
-      printable(before.suffix(Self.contextMaximum)), printable(after.prefix(Self.contextMaximum))
-    )
+    let left = printable(before.suffix(Self.contextMaximum))
+    let right = printable(after.prefix(Self.contextMaximum))
     self.severity = severity
     line = bytes[..<start].count { $0 == .lineFeed } + 1
     column = before.count + 1
-    (message, hint) = (error.message, error.hint)
+    message = error.message
+    hint = error.hint
     excerpt =
       start == end ? "" : "\(left)\(right)\n\(String(repeating: " ", count: TerminalText.width(left)))^"
   }

@@ -129,7 +129,8 @@ private struct MessageEncoder {
       bytes.append(varint: UInt64(content.count))
       bytes.append(content)
     }
-    let (text, tag) = (json.string ?? json.text(), UInt64(field.number) << 3 | UInt64(field.kind.wireType))
+    let text = json.string ?? json.text()
+    let tag = UInt64(field.number) << 3 | UInt64(field.kind.wireType)
     bytes.append(varint: tag)
     switch field.kind {
     case .double: bytes.append(littleEndian: try valid(Double(text)).bitPattern)

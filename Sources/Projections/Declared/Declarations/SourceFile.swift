@@ -116,10 +116,12 @@ struct SourceFile {
       errors.append(SourceError(at: sign, "a directive must be on a line of its own"))
     }
     let isJSON = fragment(name).text.lowercased() == "given"
-    var (end, depth) = (comment.upperBound, openBrackets(in: comment, isJSON: isJSON))
+    var end = comment.upperBound
+    var depth = openBrackets(in: comment, isJSON: isJSON)
     while depth > 0, let next = takeComment(lines: 1, after: end)?.range {
       bytes.replaceSubrange(next.prefix(2), with: "  ".utf8)
-      (end, depth) = (next.upperBound, depth + openBrackets(in: next, isJSON: isJSON))
+      end = next.upperBound
+      depth = depth + openBrackets(in: next, isJSON: isJSON)
     }
     counted = (sign, counted.line + bytes[counted.offset..<sign].count { $0 == .lineFeed })
     let directive = Directive(
@@ -138,7 +140,9 @@ struct SourceFile {
 
   /// Returns the number of brackets that a line opens, less those that it closes, outside of quotes.
   private func openBrackets(in line: Range<Int>, isJSON: Bool) -> Int {
-    var (rest, depth, quote) = (bytes[line], 0, Unicode.Scalar?.none)
+    var rest = bytes[line]
+    var depth = 0
+    var quote = Unicode.Scalar?.none
     while let byte = rest.popFirst() {
       switch (Unicode.Scalar(byte), quote) {
       case ("\\", "\"") where isJSON: rest = rest.dropFirst()

@@ -49,7 +49,8 @@ public struct TestFile: Sendable {
   public init(_ text: String, of declaration: Declaration) throws(DeclarationError) {
     self.text = text
     let name = "\(declaration.name).test"
-    let (file, checker) = (try SourceFile(text, name: name), SQLChecker(declaration.schema.relations))
+    let file = try SourceFile(text, name: name)
+    let checker = SQLChecker(declaration.schema.relations)
     var errors = file.errors
     for section in file.sections where section.directive != nil || !section.statements.isEmpty {
       do throws(SourceError) {
@@ -119,7 +120,8 @@ public struct TestFile: Sendable {
       }
     }
     for (query, rows) in zip(test.queries, outcome.rows) where !query.expects(rows) {
-      let (left, right) = (["expected"] + query.expected.lines, ["found"] + query.table(of: rows).lines)
+      let left = ["expected"] + query.expected.lines
+      let right = ["found"] + query.table(of: rows).lines
       let width = left.map { TerminalText.width($0) }.max() ?? 0
       let sides = (0..<max(left.count, right.count)).map { index in
         TerminalText.padded(left.dropFirst(index).first ?? "", to: width + 4)

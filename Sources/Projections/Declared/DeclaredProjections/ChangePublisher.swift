@@ -93,7 +93,10 @@ final class ChangePublisher {
 
   init(of relation: Relation, in tables: OpenGeneration, _ state: TablesState, log: EventLog) throws {
     let declaration = tables.declaration
-    (self.relation, self.tables, self.log, revision) = (relation, tables, log, state.revision)
+    self.relation = relation
+    self.tables = tables
+    self.log = log
+    revision = state.revision
     filters = declaration.schema.changes[relation.name] ?? []
     name = try ChangeTopic.name(of: relation.name, in: revision.name)
     // A repair of the topic changes the stamp, so that the rows that it has removed are published again.
@@ -158,9 +161,11 @@ final class ChangePublisher {
     async throws -> Int
   {
     var changes: [Change] = []
-    var (previous, count) = (-1, 0)
+    var previous = -1
+    var count = 0
     for (index, change) in all where change.table == relation.name {
-      (previous, count) = (index, index == previous ? count + 1 : 1)
+      count = index == previous ? count + 1 : 1
+      previous = index
       let event = decoded.events[index]
       changes.append((decoded.partitions[event.partition], .init(offset: event.offset, count: count), change))
     }
@@ -208,7 +213,8 @@ final class ChangePublisher {
 
   private func append(_ changes: [Change], at positions: Positions, to topic: ChangeTopic) async throws -> Int
   {
-    var (records, bytes): ([Record], Int) = ([], 0)
+    var records: [Record] = []
+    var bytes: Int = 0
     for (index, (partition, place, change)) in changes.enumerated() {
       let at = ConsistencyToken(partition, next: LogOffset(place.offset + 1))
       let record = topic.record(change, ChangeOrigin(at: [at], generation: tables.generation.version))
@@ -227,7 +233,8 @@ final class ChangePublisher {
         }
       }
       try await topic.partition.append(records)
-      (records, bytes) = ([], 0)
+      records = []
+      bytes = 0
     }
     return changes.count
   }

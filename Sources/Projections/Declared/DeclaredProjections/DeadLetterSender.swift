@@ -5,7 +5,8 @@ import Projections
 
 /// Copies rejected events to a topic, once each. `varve_rejects` is its queue, and the positions of a consumer say how far it is.
 struct DeadLetterSender {
-  private static let (pageEvents, appendBytes) = (1000, 256 << 10)
+  private static let pageEvents = 1000
+  private static let appendBytes = 256 << 10
   /// In Kafka, reading fewer records than this is faster than a new request.
   private static let seekDistance: Int64 = 10_000
   static let topicHeader = "varve_topic_id"
@@ -56,7 +57,8 @@ struct DeadLetterSender {
     from start: (PartitionID) -> LogOffset, to ends: Positions, of tables: OpenGeneration,
     unlessAfter checked: LogOffset
   ) async throws -> Int {
-    var (count, sent) = (0, Set<ConsistencyToken>?.none)
+    var count = 0
+    var sent = Set<ConsistencyToken>?.none
     // After a loss, other events may have the offsets of the rejected ones.
     if let loss = tables.state.loss { throw DeclaredProjectionError(loss: loss, in: projection) }
     for source in try tables.state.revision.partitions(in: log) {
@@ -83,9 +85,12 @@ struct DeadLetterSender {
   private func append(_ events: [RejectedEvent], of source: any SourcePartition, _ revision: Revision)
     async throws -> Int
   {
-    var (letters, bytes, count): ([Record], Int, Int) = ([], 0, 0)
+    var letters: [Record] = []
+    var bytes: Int = 0
+    var count: Int = 0
     var records: ArraySlice<StoredRecord> = []
-    let (settings, sourceID) = (try await target().settings, revision.id(of: source.id.topic) ?? "")
+    let settings = try await target().settings
+    let sourceID = revision.id(of: source.id.topic) ?? ""
     let cursor = try (source as? ExternalPartition).map { try $0.topic.makeCursor() }
     let limit = min(settings.recordBytesMaximum, settings.batchBytesMaximum)
     for event in events {
@@ -116,7 +121,8 @@ struct DeadLetterSender {
       bytes += letter.headers.reduce(letter.contentBytes) { $0 + $1.key.utf8.count + ($1.value?.count ?? 0) }
       guard bytes >= min(Self.appendBytes, settings.batchBytesMaximum / 4) else { continue }
       try await target().append(letters)
-      (letters, bytes) = ([], 0)
+      letters = []
+      bytes = 0
     }
     if !letters.isEmpty { try await target().append(letters) }
     return count

@@ -23,7 +23,10 @@ public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible
   /// The end of the events that compaction has removed before this node has applied them, if that is the reason.
   var compactedEnd: ConsistencyToken?
 
-  init(_ message: String, hint: String? = nil) { (self.message, self.hint) = (message, hint) }
+  init(_ message: String, hint: String? = nil) {
+    self.message = message
+    self.hint = hint
+  }
 
   init(loss: String, in projection: ProjectionName) {
     self.init(
@@ -63,7 +66,8 @@ public struct Revision: Equatable, Sendable {
           && ($0.firstOffsets.count...PartitionID.partitionsMaximum).contains($0.endOffsets.count)
       })
     else { throw DeclaredProjectionError("the stored declaration is malformed") }
-    (self.event, self.name) = (event, name)
+    self.event = event
+    self.name = name
     topics = try event.sources.map { try TopicName($0.topic) }
     orderTopic = try TopicName("\(TopicName.orderPrefix)\(name).\(event.orderRevision)")
     for (topic, source) in zip(topics, event.sources) {

@@ -17,7 +17,8 @@ public struct DeclarationPlan: Sendable {
     ///   - rebuilds: builds new tables even if nothing has changed.
     ///   - acceptsLoss: builds them from the events that the topics have now, if earlier ones are gone.
     public init(rebuilds: Bool = false, acceptsLoss: Bool = false) {
-      (self.rebuilds, self.acceptsLoss) = (rebuilds, acceptsLoss)
+      self.rebuilds = rebuilds
+      self.acceptsLoss = acceptsLoss
     }
   }
 
@@ -63,9 +64,14 @@ public struct DeclarationPlan: Sendable {
     _ declaration: Declaration, _ options: Options, running: DeclaredProjection?, lost: Revision?,
     external: [Varve_Declarations_V1_Source], _ context: DeclaredContext
   ) throws {
-    let (history, log, name) = (context.history.withLock { $0 }, context.log, declaration.name)
-    (self.declaration, self.options, previous) = (declaration, options, history.entries[name])
-    (lostTopics, self.external) = (lost?.topics ?? [], external)
+    let history = context.history.withLock { $0 }
+    let log = context.log
+    let name = declaration.name
+    self.declaration = declaration
+    self.options = options
+    previous = history.entries[name]
+    lostTopics = lost?.topics ?? []
+    self.external = external
     missingTopics = declaration.topics.filter { !log.hasSource($0) }
     if context.settings.compiledProjections.contains(name) {
       throw DeclaredProjectionError(
@@ -110,7 +116,9 @@ public struct DeclarationPlan: Sendable {
       warnings.append("there is no topic \(topic) yet, so it is created, and keeps all its events")
     }
     if let lost, !options.rebuilds, lost.text.utf8.elementsEqual(declaration.text.utf8) {
-      (action, restored, keptSources) = (.update, lost, lost.event.sources)
+      action = .update
+      restored = lost
+      keptSources = lost.event.sources
     } else if let previous, !previous.isDropped {
       try compare(with: previous.latest, running, context)
     } else if !options.acceptsLoss, let loss = try lossOfFormerTables(history, log) {
@@ -189,7 +197,9 @@ public struct DeclarationPlan: Sendable {
       }
     }
     if options.acceptsLoss, let loss = loss ?? stop?.message {
-      (action, reason, keptSources) = (.rebuild, loss, [])
+      action = .rebuild
+      reason = loss
+      keptSources = []
       return
     }
     if !options.rebuilds, running != nil, latest.text.utf8.elementsEqual(declaration.text.utf8),
@@ -215,7 +225,8 @@ public struct DeclarationPlan: Sendable {
   }
 
   private mutating func checkGuard(_ context: DeclaredContext) throws {
-    let (log, name) = (context.log, declaration.name.text)
+    let log = context.log
+    let name = declaration.name.text
     for topic in log.topics where topic.settings.guardedBy == name && topic.name != declaration.guardedTopic {
       warnings.append("\(topic.name) loses its guard, and takes any event from any writer")
     }
@@ -320,7 +331,8 @@ public struct DeclarationPlan: Sendable {
 
   /// A projection that reads its own changes or dead letters, even through others, could fill the disk from a single event.
   private func requireNoCycle(through others: [Revision]) throws {
-    var (pending, left) = ([(declaration, [declaration.name])], others)
+    var pending = [(declaration, [declaration.name])]
+    var left = others
     while let (writer, path) = pending.popLast() {
       var written = try writer.schema.changes.keys.map { try ChangeTopic.name(of: $0, in: writer.name) }
       if let letters = writer.errorPolicy.deadLetters { written.append(letters) }
@@ -338,10 +350,11 @@ public struct DeclarationPlan: Sendable {
   func revision(by actor: String, _ context: DeclaredContext) throws -> Revision {
     if let restored { return restored }
     var event = ProjectionDeclared()
-    (event.projection, event.text, event.descriptorSets) = (
-      declaration.name.text, declaration.text, descriptorSets
-    )
-    (event.actor, event.timeMs) = (actor, context.time.wall.milliseconds)
+    event.projection = declaration.name.text
+    event.text = declaration.text
+    event.descriptorSets = descriptorSets
+    event.actor = actor
+    event.timeMs = context.time.wall.milliseconds
     event.receiptSalt = previous?.latest.event.receiptSalt ?? UUID.random().description
     event.stopsAtUnknownTypes = context.settings.stopsAtUnknownTypes
     event.deadLetters = declaration.errorPolicy.deadLetters?.text ?? ""
@@ -352,11 +365,14 @@ public struct DeclarationPlan: Sendable {
       let topic = try context.log.topic(name)
       let extents = try topic.partitions.map { try context.log.partition($0.id).extent() }
       var source = Varve_Declarations_V1_Source()
-      (source.topic, source.topicID) = (name.text, topic.id.description)
-      (source.firstOffsets, source.endOffsets) = (extents.map(\.first.value), extents.map(\.end.value))
+      source.topic = name.text
+      source.topicID = topic.id.description
+      source.firstOffsets = extents.map(\.first.value)
+      source.endOffsets = extents.map(\.end.value)
       return source
     }
-    (event.orderRevision, event.buildRevision) = (event.revision, event.revision)
+    event.orderRevision = event.revision
+    event.buildRevision = event.revision
     if let before = base?.event, before.sources == keptSources, event.sources == keptSources {
       event.orderRevision = before.orderRevision
       if !options.rebuilds || !passedGaps.isEmpty { event.buildRevision = before.buildRevision }

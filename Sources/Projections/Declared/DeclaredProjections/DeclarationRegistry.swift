@@ -186,7 +186,9 @@ public final class DeclarationRegistry: TableRegistry {
 
   /// Removes what a dropped projection has left on this node.
   private func clear(_ entry: DeclarationHistory.Entry) async throws {
-    let (name, log, models) = (entry.latest.name, context.log, context.models)
+    let name = entry.latest.name
+    let log = context.log
+    let models = context.models
     guard state.withLock({ $0.dropped[name] != entry }), try await context.engine.claimTables() else {
       return
     }
@@ -230,7 +232,8 @@ public final class DeclarationRegistry: TableRegistry {
 
   /// The revision that the tables of a projection have, if a repair has removed it from the log.
   private func lostRevision(of name: ProjectionName) async throws -> Revision? {
-    let (entry, models) = (history.entries[name], context.models)
+    let entry = history.entries[name]
+    let models = context.models
     guard entry?.lostRecords ?? history.lostRecords > 0, self[name]?.live == nil,
       !context.settings.compiledProjections.contains(name)
     else { return nil }
@@ -248,7 +251,8 @@ public final class DeclarationRegistry: TableRegistry {
   /// Stores a declaration, unless the projection was changed since the plan was made. Its tables follow in the background.
   public func apply(_ plan: DeclarationPlan, by actor: String) async throws -> Revision {
     if plan.action == .none, let previous = plan.previous { return previous.latest }
-    let (declaration, log) = (plan.declaration, context.log)
+    let declaration = plan.declaration
+    let log = context.log
     await changing.lock()
     defer { changing.unlock() }
     let previous = try await self.plan(declaration, plan.options).previous
@@ -269,8 +273,13 @@ public final class DeclarationRegistry: TableRegistry {
       }
     }
     var complete = log.topicDefaults
-    (complete.cleanup, complete.retentionAge, complete.retentionBytes) = (.delete, nil, nil)
-    if declaration.guardedTopic != nil { (complete.partitions, complete.timestampType) = (1, .createTime) }
+    complete.cleanup = .delete
+    complete.retentionAge = nil
+    complete.retentionBytes = nil
+    if declaration.guardedTopic != nil {
+      complete.partitions = 1
+      complete.timestampType = .createTime
+    }
     for topic in plan.missingTopics { try await log.addTopic(topic, complete) }
     if let topic = declaration.guardedTopic { try await log.setGuard(of: topic, to: declaration.name.text) }
     let revision = try plan.revision(by: actor, context)
@@ -302,7 +311,8 @@ public final class DeclarationRegistry: TableRegistry {
     try await refresh()
     for (name, number) in unrecordedActivations {
       var event = RevisionActivated()
-      (event.projection, event.revision) = (name.text, Int32(clamping: number))
+      event.projection = name.text
+      event.revision = Int32(clamping: number)
       try await append([try event.record(of: name)])
     }
     try await correctGuards()
@@ -353,7 +363,9 @@ public final class DeclarationRegistry: TableRegistry {
     try history.requireNoReader(of: topics + published, from: name)
     try await passOnSources(of: topics, in: name)
     var event = ProjectionDropped()
-    (event.projection, event.actor, event.deletesTables) = (name.text, actor, deletesTables)
+    event.projection = name.text
+    event.actor = actor
+    event.deletesTables = deletesTables
     if let latest = history.entries[name]?.latest, !latest.event.hasForeignEvents, latest.guardedFrom != nil,
       try latest.deletedTopic(in: context.log) == nil
     {
@@ -391,7 +403,8 @@ public final class DeclarationRegistry: TableRegistry {
     defer { changing.unlock() }
     if history.letterTopics[name]?.contains(topic.text) == true { return }
     var event = RejectsCopied()
-    (event.projection, event.topic) = (name.text, topic.text)
+    event.projection = name.text
+    event.topic = topic.text
     try await append([try event.record(of: name)])
   }
 
@@ -440,7 +453,8 @@ extension DeclarationRegistry {
   /// Grants on a name, and the projections that read its changes, were checked against its sources at that time. So a name never gains
   /// a reserved source, not even after a drop.
   private func requireNoNewReservedSource(in declaration: Declaration) throws {
-    let (name, log) = (declaration.name, context.log)
+    let name = declaration.name
+    let log = context.log
     // A real change topic could take the place of such a topic later.
     for topic in declaration.topics where log.hasTopic(topic) && log.changeSources(of: topic.text) == nil {
       guard topic.text.hasPrefix(TopicName.changesPrefix), topic.text.split(separator: ".").count > 2 else {
@@ -477,7 +491,8 @@ extension DeclarationRegistry {
 
   /// The topics with all from which they were computed.
   private func origins(of topics: [TopicName]) -> Set<String> {
-    var (pending, found) = (topics.map(\.text), Set<String>())
+    var pending = topics.map(\.text)
+    var found = Set<String>()
     while let topic = pending.popLast() {
       if found.insert(topic).inserted { pending += context.log.changeSources(of: topic) ?? [] }
     }

@@ -50,8 +50,12 @@ final class DeclaredContext: Sendable {
     _ settings: DeclaredSettings, log: EventLog, engine: ProjectionEngine, loop: EventLoop, logger: Logger,
     metrics: DeclaredMetrics
   ) {
-    (self.settings, self.log, self.engine) = (settings, log, engine)
-    (self.loop, self.logger, self.metrics) = (loop, logger, metrics)
+    self.settings = settings
+    self.log = log
+    self.engine = engine
+    self.loop = loop
+    self.logger = logger
+    self.metrics = metrics
   }
 
   var models: any ReadModels { engine.readModels }
@@ -135,9 +139,9 @@ final class DeclaredCounts: Sendable {
   init(of projection: ProjectionName, _ context: DeclaredContext) {
     name = projection.text
     common = context.engine.metrics.counts(of: projection)
-    (changes, unknown, rejected) = (
-      context.metrics.changes.with(name), context.metrics.unknown.with(name), context.metrics.rejected
-    )
+    changes = context.metrics.changes.with(name)
+    unknown = context.metrics.unknown.with(name)
+    rejected = context.metrics.rejected
     logger = context.logger.with(["projection": .string(name)])
   }
 

@@ -122,7 +122,8 @@ extension DeclaredProjection: PublishedTables {
     _ progress: @escaping @Sendable (ReplayProgress) -> Void
   ) async throws -> BuiltMoment {
     let commit = try tablesInUse().commit
-    let (revision, schema) = (commit.state.revision, commit.declaration.schema)
+    let revision = commit.state.revision
+    let schema = commit.declaration.schema
     try await context.blocking { [context] in try context.copies.add(FilePath(file).parent, of: revision) }
     var goal = try revision.ends(in: context.log)
     let applied = try tablesInUse().state.positions
@@ -135,7 +136,8 @@ extension DeclaredProjection: PublishedTables {
         externalCut[topic] = try await context.log.externalTopic(topic)?.offsets(notBefore: time)
       }
     }
-    var (open, stable) = (OrderedReader.OpenTransactions(), Positions())
+    var open = OrderedReader.OpenTransactions()
+    var stable = Positions()
     for partition in goal.keys {
       let id = revision.isExternal(partition.topic) ? .zero : try context.log.topic(partition.topic).id
       let key = LogMoment.Key(id, partition.index)
@@ -149,7 +151,8 @@ extension DeclaredProjection: PublishedTables {
         }
       // The order of later events may not be decided yet.
       let limit = min(offset.value, applied[partition, default: 0])
-      (goal[partition], open[partition]) = (limit, cut?.openTransactions[key])
+      goal[partition] = limit
+      open[partition] = cut?.openTransactions[key]
       // A later snapshot has the events of the transactions that were open.
       stable[partition] = min(limit, open[partition]?.values.min() ?? limit)
     }
@@ -262,9 +265,11 @@ public struct DeclaredStatus: Sendable {
     _ generation: Generation?, _ state: TablesState?, isBuild: Bool, failure: (any Error)?,
     sizeBytes: Int? = nil
   ) {
-    (self.generation, self.state, self.isBuild, self.failure, self.sizeBytes) = (
-      generation, state, isBuild, failure, sizeBytes
-    )
+    self.generation = generation
+    self.state = state
+    self.isBuild = isBuild
+    self.failure = failure
+    self.sizeBytes = sizeBytes
   }
 
   /// The decision that would pass the event at which the tables have stopped; nil if there is no such event.

@@ -75,7 +75,9 @@ public final class DeclaredProjection: Sendable {
   var live: OpenGeneration? { state.withLock { $0.live.tables } }
 
   init(_ entry: DeclarationHistory.Entry, _ context: DeclaredContext) {
-    (name, self.context, state) = (entry.latest.name, context, LockedValue(State(entry: entry)))
+    name = entry.latest.name
+    self.context = context
+    state = LockedValue(State(entry: entry))
     counts = DeclaredCounts(of: name, context)
     snapshots = TablesSnapshots(of: name, context)
     appends = PendingAppends(on: context.loop)
@@ -117,7 +119,8 @@ public final class DeclaredProjection: Sendable {
 
   func update(_ change: (inout State) -> Void = { _ in }) {
     let (count, isReplaced) = state.withLock { state in
-      let (tables, chosen) = (state.live.tables, state.chosen)
+      let tables = state.live.tables
+      let chosen = state.chosen
       change(&state)
       state.newestUsed = max(state.newestUsed, state.live.tables?.state.revision.number ?? 0)
       state.changes += 1
@@ -131,7 +134,8 @@ public final class DeclaredProjection: Sendable {
   func wait(atMost timeout: Duration, until condition: (State) -> Bool) async -> Bool {
     let deadline = context.time.monotonic.advanced(by: timeout)
     while true {
-      let (current, now) = (state.withLock { $0 }, context.time.monotonic)
+      let current = state.withLock { $0 }
+      let now = context.time.monotonic
       if condition(current) { return true }
       guard now < deadline, await notifier.wait(for: current.changes + 1, timeout: deadline.since(now)) else {
         return false
@@ -149,7 +153,8 @@ public final class DeclaredProjection: Sendable {
   private func retry(_ side: WritableKeyPath<State, Side>, _ work: () async throws -> Void) async {
     var backoff = Backoff(.milliseconds(20), upTo: .seconds(5))
     while !Task.isCancelled {
-      let (began, decisions) = (context.time.monotonic, context.decisions(about: name))
+      let began = context.time.monotonic
+      let decisions = context.decisions(about: name)
       guard case .failure(let error) = await Result<Void, any Error>({ try await work() }), !Task.isCancelled
       else { return }
       let previous = state.withLock { $0[keyPath: side].failure }
@@ -264,7 +269,8 @@ public final class DeclaredProjection: Sendable {
       await endTask(\.live)
       let open = state.withLock { [$0.live.tables.take(), $0.build.tables.take()] }
       update {
-        ($0.live.failure, $0.runningRevision) = (nil, 0)
+        $0.live.failure = nil
+        $0.runningRevision = 0
         $0.lifeCycle.recordReplacement()
       }
       for tables in open { await context.close(tables) }
@@ -284,7 +290,12 @@ public final class DeclaredProjection: Sendable {
   private func follow(_ tables: OpenGeneration) async throws {
     try await TablesApplier.with(tables.store, of: tables, counts: counts, context) { applier in
       let number = applier.state.revision.number
-      func recordWorking() { self.update { ($0.live.failure, $0.runningRevision) = (nil, number) } }
+      func recordWorking() {
+        self.update {
+          $0.live.failure = nil
+          $0.runningRevision = number
+        }
+      }
       // A replaced revision must not publish changes either.
       var isServed: Bool { self.state.withLock { $0.served != nil } }
       if isServed { try await applier.step(beforeWaiting: recordWorking) }
@@ -316,8 +327,10 @@ public final class DeclaredProjection: Sendable {
   func supervise() {
     update { state in
       if state.lifeCycle.isClosed { return }
-      let (former, entry) = (state.build.task, state.entry)
-      (state.build.failure, state.leaderFailure) = (nil, nil)
+      let former = state.build.task
+      let entry = state.entry
+      state.build.failure = nil
+      state.leaderFailure = nil
       state.build.task = context.loop.spawn { [self] in
         former?.cancel()
         await former?.value
@@ -335,7 +348,12 @@ public final class DeclaredProjection: Sendable {
     let former = live
     try await openCurrent(of: entry)
     if let former, former.isObserved {
-      update { if $0.live.tables === former { ($0.live.tables, $0.live.failure) = (nil, nil) } }
+      update {
+        if $0.live.tables === former {
+          $0.live.tables = nil
+          $0.live.failure = nil
+        }
+      }
       await context.close(former)
     }
     let target = entry.latest
@@ -492,7 +510,8 @@ public final class DeclaredProjection: Sendable {
   }
 
   func swap(to tables: OpenGeneration) async throws {
-    let (old, revision) = (live, tables.state.revision)
+    let old = live
+    let revision = tables.state.revision
     while needsActivation(revision) && !context.log.acceptsAppends {
       try await catchUp(tables, to: try revision.acceptedEnd(in: context.log))
       try await context.time.sleep(for: Self.activationInterval)
@@ -513,7 +532,9 @@ public final class DeclaredProjection: Sendable {
         try await context.models.makeCurrent(tables.generation)
       }
       update {
-        ($0.live.tables, $0.build.tables, $0.build.failure) = (tables, nil, nil)
+        $0.live.tables = tables
+        $0.build.tables = nil
+        $0.build.failure = nil
         $0.lifeCycle.recordReplacement()
       }
     }
@@ -658,7 +679,9 @@ struct SnapshotSearch {
   private let positions: Positions
 
   init(from start: LogOffset, stamp: String, positions: Positions) {
-    (offset, self.stamp, self.positions) = (start, stamp, positions)
+    offset = start
+    self.stamp = stamp
+    self.positions = positions
   }
 
   /// Takes the records of the next append. Returns false if there is no such offset.
@@ -724,7 +747,9 @@ extension DeclaredProjection {
   }
 
   private func maintain() async throws {
-    var (held, heldAt, movedAt) = (Positions(), context.time.monotonic, context.time.monotonic)
+    var held = Positions()
+    var heldAt = context.time.monotonic
+    var movedAt = context.time.monotonic
     var seen = Positions()
     while true {
       try await context.time.sleep(until: context.time.tick(in: .seconds(1)))
@@ -734,9 +759,8 @@ extension DeclaredProjection {
       if (try? await wasRestored()) == true, state.withLock({ $0.lifeCycle.record(.restoreSuspected) }) {
         supervise()
       }
-      let (now, open) = (
-        context.time.monotonic, state.withLock { [$0.live.tables, $0.build.tables].compactMap { $0 } }
-      )
+      let now = context.time.monotonic
+      let open = state.withLock { [$0.live.tables, $0.build.tables].compactMap { $0 } }
       let positions = open.reduce(Positions()) { $0.merging($1.state.positions, uniquingKeysWith: min) }
       let hasMoved = exchange(&seen, with: positions) != positions
       if hasMoved || state.withLock({ $0.live.failure == nil && $0.build.failure == nil }) { movedAt = now }
@@ -751,12 +775,16 @@ extension DeclaredProjection {
         var behind = positions
         for (partition, position) in positions { behind[partition] = min(position, base[partition] ?? 0) }
         try await hold(behind, onlyIfEarlier: false)
-        if isDue { (held, heldAt) = (positions, now) }
+        if isDue {
+          held = positions
+          heldAt = now
+        }
       } else if isDue {
         var behind = positions
         for (partition, position) in positions { behind[partition] = min(position, held[partition] ?? 0) }
         if !open.isEmpty { try await hold(behind, onlyIfEarlier: false) }
-        (held, heldAt) = (positions, now)
+        held = positions
+        heldAt = now
       } else {
         try await hold(positions, onlyIfEarlier: true)
       }
@@ -773,7 +801,10 @@ extension DeclaredProjection {
           continue
         }
       }
-      update { ($0.holdsLog, $0.maintenance.failure) = (holdsLog, nil) }
+      update {
+        $0.holdsLog = holdsLog
+        $0.maintenance.failure = nil
+      }
     }
   }
 
@@ -781,7 +812,8 @@ extension DeclaredProjection {
     guard context.log.acceptsAppends, state.withLock({ $0.served != nil }) else { return }
     await sending.lock()
     defer { sending.unlock() }
-    let (consumer, commit) = (try DeadLetterSender.consumer(of: name), tables.commit)
+    let consumer = try DeadLetterSender.consumer(of: name)
+    let commit = tables.commit
     let topic = holdsLog ? commit.declaration.errorPolicy.deadLetters : nil
     if let topic {
       // The configuration or the topic may have changed since the declaration was checked.
@@ -799,7 +831,8 @@ extension DeclaredProjection {
 
   /// Keeps retention from deleting the events from some positions on.
   private func hold(_ positions: Positions, onlyIfEarlier: Bool) async throws {
-    let (log, consumer) = (context.log, try Self.consumer(of: name))
+    let log = context.log
+    let consumer = try Self.consumer(of: name)
     // In a cluster, a position of this kind belongs to one node, as tables in SQLite do.
     let kind: ConsumerKind = log.replica != nil && context.models.snapshotStore != nil ? .snapshot : .consumer
     let topics = Set(positions.keys.map(\.topic)).filter(log.hasTopic)
@@ -832,7 +865,8 @@ extension DeclaredProjection {
   /// Returns when this node has taken over the tables as the leader.
   func observe(_ entry: DeclarationHistory.Entry) async throws {
     var backoff = Backoff(.milliseconds(5), upTo: Self.pauseMaximum)
-    var (due, misses) = (context.time.monotonic, 0)
+    var due = context.time.monotonic
+    var misses = 0
     while true {
       var watch = AppendWatch(context.changes)
       if try await context.engine.claimTables() { return }

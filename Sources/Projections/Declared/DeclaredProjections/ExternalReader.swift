@@ -37,8 +37,10 @@ extension ExternalTopic {
         hint: "create the topic there, or remove it from event_log.kafka.external_topics")
     }
     var source = Varve_Declarations_V1_Source()
-    (source.topic, source.topicID) = (name.text, Landmark.idPrefix + UUID.random().description)
-    (source.firstOffsets, source.endOffsets) = (extents.map(\.first.value), extents.map(\.end.value))
+    source.topic = name.text
+    source.topicID = Landmark.idPrefix + UUID.random().description
+    source.firstOffsets = extents.map(\.first.value)
+    source.endOffsets = extents.map(\.end.value)
     let cursor = try makeCursor()
     for (index, extent) in extents.enumerated() where extent.count > 0 {
       guard let batch = try await cursor.batch(of: index, in: extent.first.value..<extent.end.value) else {
@@ -62,7 +64,8 @@ final class ExternalReader {
   private var checked: [TopicName: Int] = [:]
 
   init(_ revision: Revision, in log: EventLog) {
-    (self.revision, topics) = (revision, revision.externalTopics.compactMap(log.externalTopic))
+    self.revision = revision
+    topics = revision.externalTopics.compactMap(log.externalTopic)
     remember(revision.externalTopics.compactMap { revision.id(of: $0)?.dropFirst(Landmark.idPrefix.count) })
   }
 
@@ -141,7 +144,8 @@ final class ExternalReader {
     try await cursor.seek(
       to: Dictionary(retained.map { ($0.partition.index, $0.offset) }, uniquingKeysWith: max))
     for landmark in retained {
-      let (id, offset) = (landmark.partition, landmark.offset)
+      let id = landmark.partition
+      let offset = landmark.offset
       let found = try await cursor.batch(of: id.index, in: offset..<offset + 1).map {
         Landmark(startOf: $0, in: id)
       }

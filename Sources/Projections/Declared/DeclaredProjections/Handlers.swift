@@ -104,7 +104,8 @@ final class HandlerDecoder {
   private var prepared: Set<PartitionID> = []
 
   init(_ declaration: Declaration) {
-    (topics, isGuarded) = (declaration.topics, declaration.guardedTopic != nil)
+    topics = declaration.topics
+    isGuarded = declaration.guardedTopic != nil
     captured = declaration.inputs.map { $0.format == .captured ? CapturedJSON() : nil }
     decoder = EventDecoder(
       inputs: declaration.inputs, handlers: declaration.handlers.map { ($0.selector, $0.parameterNames) },
@@ -257,7 +258,9 @@ final class HandlerRunner {
   func run(_ decoded: DecodedEvents, _ range: Range<Int>, in tables: Tables, beginsRequest: (Int) -> Bool)
     async throws(DatabaseError)
   {
-    var (next, done, began) = (range.lowerBound, range.lowerBound, clock?.monotonic)
+    var next = range.lowerBound
+    var done = range.lowerBound
+    var began = clock?.monotonic
     let isLate = try await run(decoded, from: &next, to: range.upperBound, in: tables) { _ in
       done += 1
       guard done < range.upperBound, let now = clock?.monotonic else { return false }
@@ -280,7 +283,9 @@ final class HandlerRunner {
   )
     async throws(DatabaseError) -> Int
   {
-    var (next, hasEnded, isLate) = (range.lowerBound, false, false)
+    var next = range.lowerBound
+    var hasEnded = false
+    var isLate = false
     let deadline = clock?.monotonic.advanced(by: Self.transactionTime)
     // PostgreSQL keeps each version of a row until the commit, and an update has to pass all of them.
     let enough = eventsRun + (isRemote ? 1024 : range.count * 2)
@@ -305,7 +310,8 @@ final class HandlerRunner {
 
     try await writer.write(to: tables) { () throws(DatabaseError) in
       while next < range.upperBound && !hasEnded {
-        let (start, calm) = (next, eventsRun - rollbacks.last)
+        let start = next
+        let calm = eventsRun - rollbacks.last
         if calm >= Self.calmEvents && boundary != nil { return try await advance(to: range.upperBound) }
         // A rejection repeats half a window, and each window costs a savepoint. The sum is least at this size.
         let window = Int(Double(max(1, calm, rollbacks.gap) * (isRemote ? 8 : 2)).squareRoot())
@@ -316,7 +322,8 @@ final class HandlerRunner {
           rejected = try reject(error, in: &decoded)
         }
         guard let rejected else { continue }
-        (next, hasEnded) = (start, false)
+        next = start
+        hasEnded = false
         try await advance(to: rejected + 1)
       }
     }
@@ -328,7 +335,9 @@ final class HandlerRunner {
     _ decoded: DecodedEvents, from next: inout Int, to end: Int, in tables: Tables,
     endsAfter: (DecodedEvents.Event) -> Bool
   ) async throws(DatabaseError) -> Bool {
-    let (writer, statements, places) = (writer, statements, places)
+    let writer = writer
+    let statements = statements
+    let places = places
     var countdown = runsUntilSample
     defer { runsUntilSample = countdown }
     overdue = nil

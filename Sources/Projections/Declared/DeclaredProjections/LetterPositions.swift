@@ -17,7 +17,9 @@ struct LetterPositions {
 
   /// - Parameter isNew: true if the projection has sent no letters so far, or has stopped sending them.
   init(of revision: Revision, in log: EventLog, isNew: Bool = false) async throws {
-    (self.revision, self.log, consumer) = (revision, log, try DeadLetterSender.consumer(of: revision.name))
+    self.revision = revision
+    self.log = log
+    consumer = try DeadLetterSender.consumer(of: revision.name)
     let topic = try Self.topic(of: revision.name)
     guard !isNew, log.hasTopic(topic) else { return }
     let partition = try log.partition(PartitionID(topic, 0))

@@ -18,7 +18,8 @@ struct MemoryBuild: Sendable {
 
   /// Brings the tables towards the end of the log. It ends early when they outgrow the memory, or at an event that needs attention.
   func run(onProgress: @escaping @Sendable () -> Void) async throws {
-    let (server, limit) = (tables.store, context.cacheBytesPerStore)
+    let server = tables.store
+    let limit = context.cacheBytesPerStore
     let goal = try await tables.state.reachableEnds(in: context.log)
     let distance = tables.state.positions.distance(to: goal)
     guard server.isPostgres, distance >= Self.eventsMinimum else { return }

@@ -16,7 +16,8 @@ final class OpenGeneration: Sendable {
     let version: TablesVersion
 
     fileprivate init(_ state: TablesState, _ declaration: Declaration, _ generation: Generation) {
-      (self.state, self.declaration) = (state, declaration)
+      self.state = state
+      self.declaration = declaration
       version = TablesVersion(build: "\(generation.number).\(state.revision.number)", positions: state.tokens)
     }
   }
@@ -52,7 +53,9 @@ final class OpenGeneration: Sendable {
       let state = try await store.state()
       let declaration = try await loop.run { try state.revision.parse() }
       last = LockedValue((Commit(state, declaration, generation), false))
-      (self.generation, self.store, self.onCommit) = (generation, store, onCommit)
+      self.generation = generation
+      self.store = store
+      self.onCommit = onCommit
     } catch {
       await context.close(opened, on: loop)
       throw error
@@ -132,7 +135,8 @@ final class OpenGeneration: Sendable {
   /// Brings the tables to another revision if that leaves their rows as they are. No applier may be running.
   func adopt(_ revision: Revision) async throws -> Bool {
     try recordCommit(try await store.state())
-    let (old, new) = (declaration, try revision.parse())
+    let old = declaration
+    let new = try revision.parse()
     let change = state.change(from: old, to: new, of: revision)
     if case .rebuild = change { return false }
     try await store.change { tables in
@@ -168,10 +172,12 @@ final class OpenGeneration: Sendable {
     let known = state
     var values: [String: String] = [:]
     for name in known.revision.topics where log.hasTopic(name) {
-      let (topic, key) = (try log.topic(name), TablesState.Key.timeline(of: name))
+      let topic = try log.topic(name)
+      let key = TablesState.Key.timeline(of: name)
       // The end of a damaged partition is not final, since a repair may bring back its records.
       for partition in topic.partitions where partition.status == .open {
-        let (id, position) = (partition.id, known.positions[partition.id, default: 0])
+        let id = partition.id
+        let position = known.positions[partition.id, default: 0]
         var end = partition.extent(.written).end.value
         if let origin = known.values[key].flatMap({ TopicTimeline.ID($0[...]) }), topic.timeline.beganAt > 0 {
           end = min(end, topic.timeline.resumption(of: position, in: id.index, from: origin))

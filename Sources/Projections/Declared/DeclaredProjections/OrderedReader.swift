@@ -24,7 +24,8 @@ final class OrderedReader {
   }
 
   /// The limits of one merge, whose batches stay in memory until they are decoded.
-  private static let (mergedBatchesMaximum, mergedBytesMaximum) = (4096, 4 << 20)
+  private static let mergedBatchesMaximum = 4096
+  private static let mergedBytesMaximum = 4 << 20
   /// The memory for the read buffers of all partitions.
   private static let bufferBytes = 16 << 20
 
@@ -60,8 +61,12 @@ final class OrderedReader {
   init(
     _ revision: Revision, isOrderFree: Bool, in log: EventLog, from positions: Positions, orderOffset: Int64
   ) {
-    (self.revision, self.isOrderFree, self.log, self.positions) = (revision, isOrderFree, log, positions)
-    (self.orderOffset, nextOrderOffset) = (orderOffset, orderOffset)
+    self.revision = revision
+    self.isOrderFree = isOrderFree
+    self.log = log
+    self.positions = positions
+    self.orderOffset = orderOffset
+    nextOrderOffset = orderOffset
     transactions = TransactionIndex(revision, in: log, from: positions)
     external = ExternalReader(revision, in: log)
   }
@@ -78,7 +83,8 @@ final class OrderedReader {
         guard try await findSteps(mayWait: mayWait) else { return nil }
         continue
       }
-      let (position, end) = (positions[id, default: 0], min(stepEnd, limits?[id, default: 0] ?? .max))
+      let position = positions[id, default: 0]
+      let end = min(stepEnd, limits?[id, default: 0] ?? .max)
       if position >= end {
         if position < stepEnd { limited.insert(id) }
         steps.removeFirst()
@@ -148,7 +154,8 @@ final class OrderedReader {
 
   /// Passes events without reading them.
   func skip(_ partition: PartitionID, to position: Int64) {
-    (positions[partition], queues[partition]) = (position, nil)
+    positions[partition] = position
+    queues[partition] = nil
   }
 
   /// Moves the end of a group beyond a batch of a transaction; false if the batch has to wait for an open transaction.
@@ -179,7 +186,8 @@ final class OrderedReader {
   )
     throws
   {
-    let (id, start) = (partition.id, max(position, revision.acceptedEnds[partition.id, default: 0]))
+    let id = partition.id
+    let start = max(position, revision.acceptedEnds[partition.id, default: 0])
     guard start < header.nextOffset, header.lacksRecords(from: start), historyTopics.contains(id.topic),
       partition.settings.cleanup.compacts
     else { return }
@@ -301,7 +309,8 @@ final class OrderedReader {
     event.steps = new.map { partition, end in
       var step = Varve_Declarations_V1_Step()
       step.source = UInt32(revision.topics.prefix { $0 != partition.topic }.count)
-      (step.partition, step.endOffset) = (UInt32(partition.index), end)
+      step.partition = UInt32(partition.index)
+      step.endOffset = end
       return step
     }
     do {
@@ -326,8 +335,10 @@ final class OrderedReader {
       guard let header = heads[index].batch?.header else { return .min }
       return header.attributes.isLogAppendTime ? header.maxTimestamp : header.baseTimestamp
     }
-    var (merged, bytes): ([Step], Int) = ([], 0)
-    var (cut, groupEnd) = (positions, groupEnd)
+    var merged: [Step] = []
+    var bytes: Int = 0
+    var cut = positions
+    var groupEnd = groupEnd
     func isDue(_ index: Int) -> Bool {
       guard let groupEnd else { return true }
       let id = heads[index].queue.partition.id
@@ -344,7 +355,8 @@ final class OrderedReader {
         heads.remove(at: oldest)
         continue
       }
-      let (id, end) = (head.queue.partition.id, min(head.end, head.batch?.header.nextOffset ?? .max))
+      let id = head.queue.partition.id
+      let end = min(head.end, head.batch?.header.nextOffset ?? .max)
       if merged.last?.partition == id { merged.removeLast() }
       merged.append((id, end))
       cut[id] = end
@@ -373,7 +385,8 @@ private final class BatchQueue {
   private(set) var batches: ArraySlice<RecordBatch> = []
 
   init(_ partition: any SourcePartition, next: @escaping (Int64) async throws -> RecordBatch?) {
-    (self.partition, self.next) = (partition, next)
+    self.partition = partition
+    self.next = next
     hasChanges = partition.settings.changeSources != nil
   }
 

@@ -89,9 +89,11 @@ final class TablesApplier {
   ) throws {
     if let loss = state.loss { throw DeclaredProjectionError(loss: loss, in: state.revision.name) }
     try context.requireReadableSources(of: state.revision)
-    (self.store, self.state, self.generation, self.counts, self.context) = (
-      store, state, generation, counts, context
-    )
+    self.store = store
+    self.state = state
+    self.generation = generation
+    self.counts = counts
+    self.context = context
     try generation?.recordCommit(state)
     let declaration = try generation?.declaration ?? state.revision.parse()
     self.declaration = declaration
@@ -131,7 +133,8 @@ final class TablesApplier {
   /// - Parameter turns: a permit of it is held while the tables are written.
   func step(taking turns: AsyncSemaphore? = nil, beforeWaiting: () -> Void = {}) async throws {
     try Task.checkCancellation()
-    let (log, order) = (context.log, state.revision.orderTopic)
+    let log = context.log
+    let order = state.revision.orderTopic
     var watch = AppendWatch(context.changes)
     let sources = try state.revision.partitions(in: log)
     watch.add(try sources + (log.hasTopic(order) ? log.sourcePartitions(of: order) : []))
@@ -174,7 +177,8 @@ final class TablesApplier {
       chunk = try await Self.read(input.value.reader, input.value.decoder, after: readBoundary)
     }
     rejectCostlyEvents(in: &chunk.decoded)
-    (readBoundary, overtaken) = (chunk.boundary, chunk.overtaken)
+    readBoundary = chunk.boundary
+    overtaken = chunk.overtaken
     guard chunk.decoded.events.count >= 4096 || chunk.decoded.isEnough else { return chunk }
     let loop = try readingLoop ?? context.startLoop("replay-\(declaration.name)")
     readingLoop = loop
@@ -218,8 +222,10 @@ final class TablesApplier {
         reader.isWithinTransaction ? .withinTransaction : next < piece.offsets.upperBound ? .event : .batch
       if count > 0 { chunk.decoded.events[count - 1].boundary = chunk.boundary }
     }
-    (chunk.overtaken, chunk.landmarks) = (reader.overtaken, reader.external.landmarks)
-    (chunk.positions, chunk.orderOffset) = (reader.positions, reader.orderOffset)
+    chunk.overtaken = reader.overtaken
+    chunk.landmarks = reader.external.landmarks
+    chunk.positions = reader.positions
+    chunk.orderOffset = reader.orderOffset
     return chunk
   }
 
@@ -368,7 +374,8 @@ final class TablesApplier {
   func commit(
     _ requests: [PendingAppend], _ empty: AppendDraft, append: (AppendDraft, LogOffset) async throws -> Void
   ) async throws {
-    let (partition, first) = (empty.partition, state.positions[empty.partition, default: 0])
+    let partition = empty.partition
+    let first = state.positions[empty.partition, default: 0]
     let round = Guard(requests, empty, from: first, declaration, input.value.decoder, runner)
     while true {
       do {
@@ -443,7 +450,8 @@ final class TablesApplier {
   private func account(
     for chunk: Chunk, _ range: Range<Int>, in new: inout TablesState, _ tables: Tables
   ) async throws {
-    let (decoded, writer) = (chunk.decoded, tables.writer)
+    let decoded = chunk.decoded
+    let writer = tables.writer
     try await decoded.index(range, at: context.time.wall.milliseconds, in: tables)
     var unhandled = [Int64?](repeating: nil, count: decoded.types.count)
     for index in range {
@@ -465,7 +473,8 @@ final class TablesApplier {
       try writer.setUnhandled(new.types[type, default: 0], ofType: type)
     }
     if range.upperBound == decoded.events.count {
-      (new.positions, new.orderOffset) = (chunk.positions, chunk.orderOffset)
+      new.positions = chunk.positions
+      new.orderOffset = chunk.orderOffset
     }
     try writer.setPositions(new.positions.filter { state.positions[$0.key] != $0.value })
     for (partition, landmark) in chunk.landmarks where state.positions[partition] != new.positions[partition]

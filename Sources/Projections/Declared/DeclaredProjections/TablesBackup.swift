@@ -15,7 +15,8 @@ package struct TablesBackup: Sendable {
   private let loop: EventLoop
 
   package init(of log: EventLog, on loop: EventLoop) async throws {
-    (self.log, self.loop) = (log, loop)
+    self.log = log
+    self.loop = loop
     history = try await DeclarationHistory(in: log.events)
     // A backup needs no external topic. Tables whose topics are unknown count as irreplaceable.
     for revision in history.declared { try? await revision.refreshSources(in: log, isFull: true) }
@@ -178,7 +179,8 @@ extension TableReader {
       let values = shape.columns.indices.map { "?\($0 + 1)" }.joined(separator: ", ")
       let insert = try DynamicSQL("INSERT INTO \(name) (\(columns)) VALUES (\(values))")
       try await perform { try $0.writer.write(try DynamicSQL("DELETE FROM \(name)")) }
-      var (encoder, decoder) = (RowEncoder(shape), RowDecoder(columns: shape.columns.count))
+      var encoder = RowEncoder(shape)
+      var decoder = RowDecoder(columns: shape.columns.count)
       while let page = try await encoder.nextPage(in: self) {
         try Task.checkCancellation()
         let rows = try decoder.add(page)

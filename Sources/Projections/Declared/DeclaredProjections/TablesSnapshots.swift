@@ -28,7 +28,9 @@ final class TablesSnapshots: Sendable {
 
   init?(of name: ProjectionName, _ context: DeclaredContext) {
     guard let directory = context.models.snapshotStore else { return nil }
-    (self.name, self.directory, self.context) = (name, directory, context)
+    self.name = name
+    self.directory = directory
+    self.context = context
     logger = context.logger.with(["projection": .string(name.text)])
   }
 
@@ -47,7 +49,8 @@ final class TablesSnapshots: Sendable {
   }
 
   private func isDue(_ state: TablesState) -> Bool {
-    let (base, log) = (base(of: state.revision), context.log)
+    let base = base(of: state.revision)
+    let log = context.log
     let distance = base.distance(to: state.positions)
     if distance == 0 { return false }
     let taken = newest.withLock { $0?.state.revision == state.revision ? $0?.milliseconds : nil } ?? 0

@@ -11,7 +11,9 @@ import Runtime
 public struct TablesState: Sendable {
   /// The names in `varve_state`.
   enum Key {
-    static let (declaration, order, loss) = ("declaration", "order", "loss")
+    static let declaration = "declaration"
+    static let order = "order"
+    static let loss = "loss"
     static let error = "error"
     static func timeline(of topic: TopicName) -> String { "timeline.\(topic)" }
     static func landmark(of partition: PartitionID) -> String { "landmark.\(partition)" }

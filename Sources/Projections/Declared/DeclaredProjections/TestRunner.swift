@@ -14,7 +14,9 @@ public struct TestRunner: Sendable {
 
   /// - Parameter postgres: a database in which the tests run too, each time in a schema of their own.
   public init(_ declaration: Declaration, postgres: PostgresSettings?, on loop: EventLoop) {
-    (self.declaration, self.postgres, self.loop) = (declaration, postgres, loop)
+    self.declaration = declaration
+    self.postgres = postgres
+    self.loop = loop
   }
 
   /// Runs a test on each store twice: with as few transactions as its queries allow, and with one for each event.
@@ -47,7 +49,8 @@ public struct TestRunner: Sendable {
   ) {
     try await Store.withTemporary(in: postgres, on: loop) { store in
       let trial = try await TrialTables(declaration, in: store)
-      var (outcome, applied) = (TestFile.Outcome(), 0)
+      var outcome = TestFile.Outcome()
+      var applied = 0
       for (index, end) in (test.queries.map(\.events) + [test.events.count]).enumerated() {
         while applied < end {
           let events = test.events[applied..<(isOneByOne ? applied + 1 : end)]
@@ -91,7 +94,8 @@ extension Store {
 
   /// Returns the first rows of a declared table in the order of its key, and the number of all its rows.
   public func contents(of table: Relation, limit: Int32) async throws -> (rows: [[SQLValue]], count: Int) {
-    let (checker, name) = (SQLChecker([table]), DynamicSQL.quoted(table.name))
+    let checker = SQLChecker([table])
+    let name = DynamicSQL.quoted(table.name)
     let key = table.key.map(DynamicSQL.quoted).joined(separator: ", ")
     let first = try await rows(checker.query("select * from \(name) order by \(key) limit \(limit)"))
     let count = try await rows(checker.query("select count(*) from \(name)"))

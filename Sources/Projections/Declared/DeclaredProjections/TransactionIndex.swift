@@ -19,7 +19,9 @@ final class TransactionIndex {
     var commit: (id: TransactionID, offset: Int64)?
 
     init(_ header: RecordBatchHeader) {
-      (producer, first, end) = (header.producerID, header.baseOffset, header.nextOffset)
+      producer = header.producerID
+      first = header.baseOffset
+      end = header.nextOffset
     }
   }
 
@@ -36,16 +38,19 @@ final class TransactionIndex {
 
     init(_ partition: Partition, from position: Int64) throws {
       var options = BatchReader.Options()
-      (options.controlBatches, options.blockBytes) = (true, 16 << 10)
+      options.controlBatches = true
+      options.blockBytes = 16 << 10
       // The reader of the events reports those that were deleted.
       let start = max(LogOffset(position), partition.extent().first)
-      (self.partition, next) = (partition, start.value)
+      self.partition = partition
+      next = start.value
       subscription = try partition.subscription(from: start, options: options)
     }
 
     /// Returns false if the limit of parts was reached before the condition or the end of the partition.
     func read(partsMaximum: Int, until isEnough: () -> Bool) async throws -> Bool {
-      let (stable, end) = (partition.lastStableOffset.value, partition.extent().end.value)
+      let stable = partition.lastStableOffset.value
+      let end = partition.extent().end.value
       while next < end {
         if isEnough() { return true }
         if parts.count >= partsMaximum { return false }
@@ -54,7 +59,10 @@ final class TransactionIndex {
         add(batch)
       }
       // A repair has removed the markers of these parts.
-      for part in open.values where part.first < stable { (part.isOpen, open[part.producer]) = (false, nil) }
+      for part in open.values where part.first < stable {
+        part.isOpen = false
+        open[part.producer] = nil
+      }
       return true
     }
 
@@ -68,7 +76,8 @@ final class TransactionIndex {
         part.isOpen = false
         if batch.bytes.withReadableBytes({ ControlRecord.isAbort($0) }) { return }
         let id = TransactionID(producer: part.producer, time: markerTime)
-        (part.commit, committed[id]) = ((id, header.baseOffset), part)
+        part.commit = (id, header.baseOffset)
+        committed[id] = part
       } else if let part = open[header.producerID] {
         part.end = next
       } else {
@@ -90,7 +99,8 @@ final class TransactionIndex {
   /// The parts that are read ahead in each partition whatever their times are, because the clock may have been set back.
   private static let partsAheadMinimum = 256
   /// A group is divided once further transactions have extended it this often by this time, or the tables would never commit.
-  private static let (extensionsMaximum, extensionMilliseconds) = (4, Int64(5000))
+  private static let extensionsMaximum = 4
+  private static let extensionMilliseconds = Int64(5000)
   /// The work for one call of `reachableEnds`.
   private static let groupsMaximum = 1024
 
@@ -105,7 +115,9 @@ final class TransactionIndex {
   private var confirmed: Positions = [:]
 
   init(_ revision: Revision, in log: EventLog, from positions: Positions) {
-    (self.revision, self.log, start) = (revision, log, positions)
+    self.revision = revision
+    self.log = log
+    start = positions
   }
 
   /// Returns the first positions from `cut` on that include an offset and only whole transactions; nil while one of them is open.
@@ -116,9 +128,12 @@ final class TransactionIndex {
   {
     let scans = try currentScans()
     let limit = max(2 * Self.partsAheadMinimum, Self.partsMaximum / scans.count)
-    var (goal, followed) = (cut, Set<TransactionID>())
+    var goal = cut
+    var followed = Set<TransactionID>()
     goal[first] = max(cut[first, default: 0], offset + 1)
-    var (visited, latest, extensions) = (Positions(), Int64(0), (count: 0, time: Int64(0)))
+    var visited = Positions()
+    var latest = Int64(0)
+    var extensions = (count: 0, time: Int64(0))
     while visited != goal {
       if extensions.count > Self.extensionsMaximum {
         warn()
@@ -127,7 +142,8 @@ final class TransactionIndex {
       let before = exchange(&visited, with: goal)
       for scan in scans {
         let id = scan.partition.id
-        let (lower, upper) = (before[id, default: 0], visited[id, default: 0])
+        let lower = before[id, default: 0]
+        let upper = visited[id, default: 0]
         guard upper > max(lower, cut[id, default: 0]) else { continue }
         let isComplete = try await scan.read(partsMaximum: limit) {
           scan.next >= upper && scan.open.values.allSatisfy { $0.first >= upper }
@@ -175,7 +191,8 @@ final class TransactionIndex {
     guard !start.reaches(ends),
       try revision.partitions(in: log).contains(where: { $0.lastStableOffset < $0.extent().end })
     else { return ends }
-    var (cut, groups) = (start, 0)
+    var cut = start
+    var groups = 0
     for scan in try currentScans() {
       let id = scan.partition.id
       while cut[id, default: 0] < ends[id, default: 0] {

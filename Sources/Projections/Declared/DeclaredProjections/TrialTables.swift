@@ -34,7 +34,8 @@ public final class TrialTables: Sendable {
     async throws -> TrialResult
   {
     try await store.loop.run { [self] in
-      var (result, decoded) = (TrialResult(), DecodedEvents())
+      var result = TrialResult()
+      var decoded = DecodedEvents()
       for (partition, batch) in batches where !batch.header.attributes.isControl {
         var left = offsets[partition] ?? 0..<Int64.max
         while !left.isEmpty {

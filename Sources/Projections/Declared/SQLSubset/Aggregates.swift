@@ -11,7 +11,8 @@ extension Translator {
 
   func aggregate(_ name: String, _ node: SyntaxNode) throws(SourceError) -> Value {
     try node.allow("funcname", "args", "funcformat", "agg_star", "agg_distinct", "agg_filter", "over")
-    let (isWindow, isAggregate) = (node.has("over"), Self.aggregates.contains(name))
+    let isWindow = node.has("over")
+    let isAggregate = Self.aggregates.contains(name)
     guard isWindow || isAggregate else {
       throw node.error("\(name) needs a window", hint: "add over (order by ...)")
     }
@@ -28,7 +29,8 @@ extension Translator {
 
     let allowed = (scope.allowsAggregates, scope.allowsWindows)
     let before = (uses: scope.uses.count, outerUses: scope.outerUses, ungrouped: scope.ungrouped.count)
-    (scope.allowsAggregates, scope.allowsWindows) = (isWindow && allowed.0, false)
+    scope.allowsAggregates = isWindow && allowed.0
+    scope.allowsWindows = false
     defer { (scope.allowsAggregates, scope.allowsWindows) = allowed }
     let values = try expressions(node.list("args")).map {
       $0.type == nil && isAggregate ? $0.converted(to: .integer) ?? $0 : $0
@@ -98,7 +100,8 @@ extension Translator {
       }
       // SQLite fails if a partial sum overflows, which depends on the order of the rows. The sums of the halves cannot overflow.
       fallibleCount += 1
-      let (high, low) = (call("\(value.sql) >> 32"), call("\(value.sql) & 4294967295"))
+      let high = call("\(value.sql) >> 32")
+      let low = call("\(value.sql) & 4294967295")
       return checkedInteger(
         SQL(
           sqlite: "(\(high) + (\(low) >> 32)) * 4294967296 + (\(low) & 4294967295)", postgres: call(value.sql)
@@ -173,7 +176,9 @@ extension Translator {
 
   /// Translates the bits `FRAMEOPTION_*`, in which each bit for the end of the frame follows the one for its start.
   private func frame(_ node: SyntaxNode) throws(SourceError) -> SQL {
-    let (rows, groups, exclusions): (Int64, Int64, Int64) = (0x4, 0x8, 0x38000)
+    let rows: Int64 = 0x4
+    let groups: Int64 = 0x8
+    let exclusions: Int64 = 0x38000
     let bounds: [(bit: Int64, sql: SQL)] = [
       (0x20, "UNBOUNDED PRECEDING"), (0x80, "UNBOUNDED FOLLOWING"), (0x200, "CURRENT ROW"),
       (0x800, "PRECEDING"), (0x2000, "FOLLOWING"),

@@ -38,7 +38,8 @@ extension Translator {
   private func numerics(_ left: Value, _ symbol: String, _ right: Value, at node: SyntaxNode)
     throws(SourceError) -> Value
   {
-    let (a, b) = (left.exactScale ?? 0, right.exactScale ?? 0)
+    let a = left.exactScale ?? 0
+    let b = right.exactScale ?? 0
     let scale = symbol == "*" ? a + b : max(a, symbol == "/" ? Self.quotientScale : b)
     let scales = symbol == "*" ? [a, b] : symbol == "/" ? [scale + b, b] : [scale, scale]
     guard max(scale, scales[0]) <= ColumnType.precisionMaximum else {
@@ -113,7 +114,8 @@ extension Translator {
       return Value(
         SQL(sqlite: "varve_integer(\(sql))", postgres: sql).typed(.integer), .integer, isNullable: false)
     }
-    let (below, above): (SQL, SQL) = ("-9223372036854775809", "9223372036854775808")
+    let below: SQL = "-9223372036854775809"
+    let above: SQL = "9223372036854775808"
     let checked = SQL(
       sqlite:
         "(CASE typeof(\(sql)) WHEN 'real' THEN \(overflowIsNull ? "NULL" : Self.overflow) ELSE \(sql) END)",
@@ -153,7 +155,8 @@ extension Translator {
 
   /// Confines an operand to the range in which no operation overflows or underflows, since PostgreSQL cannot catch the error.
   private func bounded(_ value: Value) -> SQL {
-    let (low, high) = (1e-150, 1e150)
+    let low = 1e-150
+    let high = 1e150
     if case .real(let number)? = value.constant, (low..<high).contains(abs(number)) { return value.sql }
     let size = SQL.call("abs", [value.sql])
     return

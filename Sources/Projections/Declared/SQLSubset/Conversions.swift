@@ -10,7 +10,8 @@ extension Translator {
       return nil
     }
     var result = apply(value.retyped(.integer), "*", Value(integer: ColumnType.powerOfTen(scale - own)))
-    (result.inputs, result.weight) = (value.inputs, 2 * value.weight)
+    result.inputs = value.inputs
+    result.weight = 2 * value.weight
     return result.retyped(target)
   }
 
@@ -40,7 +41,8 @@ extension Translator {
   }
 
   func cast(_ node: SyntaxNode) throws(SourceError) -> Value {
-    let (written, operand) = try (ColumnType(node.child("typeName")), node.child("arg"))
+    let written = try ColumnType(node.child("typeName"))
+    let operand = try node.child("arg")
     let type = written.scale.map(ColumnType.wideNumeric) ?? written
     if castsDeclareParameters, operand.kind == "ParamRef", ![.integer, .real, .text].contains(type) {
       return try parameter(operand, as: type)
@@ -53,9 +55,8 @@ extension Translator {
       return try rounded(value, by: "round", to: scale, at: node)
     case (.numeric?, .integer): return try rounded(value, by: "round", to: 0, at: node).retyped(type)
     case (.real?, .integer), (.real?, .numeric):
-      let (real, factor) = (
-        try repeating(value, times: 4, at: node), Double(ColumnType.powerOfTen(type.scale ?? 0))
-      )
+      let real = try repeating(value, times: 4, at: node)
+      let factor = Double(ColumnType.powerOfTen(type.scale ?? 0))
       let scaled: SQL = "\(real) * \(Value(real: factor).sql)"
       // Doubling is exact, whereas adding a half is not.
       let nearest: SQL = "\(SQL.call("trunc", ["\(scaled) * 2"])) - \(SQL.call("trunc", [scaled]))"
@@ -79,7 +80,8 @@ extension Translator {
     -> Value
   {
     guard let own = value.type?.scale, own > scale else { return value }
-    let (number, unit) = (try repeating(value, times: 2, at: node), ColumnType.powerOfTen(own - scale))
+    let number = try repeating(value, times: 2, at: node)
+    let unit = ColumnType.powerOfTen(own - scale)
     let carry: SQL =
       switch function {
       case "round": "\(number) % \(unit) / \(unit / 2)"
@@ -99,10 +101,10 @@ extension Translator {
     case .boolean?: sql = "(CASE \(value.sql) WHEN 1 THEN 'true' WHEN 0 THEN 'false' END)"
     case .timestamptz?: return try format(value, as: #"YYYY-MM-DD"T"HH24:MI:SS.MS"Z""#, at: node)
     case .numeric(_, let scale)?:
-      let (number, unit) = (try repeating(value, times: 3, at: node), ColumnType.powerOfTen(scale))
-      let (whole, fraction) = (
-        SQL.call("abs", ["\(number) / \(unit)"]), SQL.call("abs", ["\(number) % \(unit)"])
-      )
+      let number = try repeating(value, times: 3, at: node)
+      let unit = ColumnType.powerOfTen(scale)
+      let whole = SQL.call("abs", ["\(number) / \(unit)"])
+      let fraction = SQL.call("abs", ["\(number) % \(unit)"])
       sql =
         "(CASE WHEN \(number) < 0 THEN '-' ELSE '' END || \(whole.digits()) || '.' || \(fraction.digits(count: scale)))"
     default:
@@ -154,7 +156,8 @@ extension Value {
       let real: SQL = "CAST(\(sql) AS \(target.sql))"
       var value = Value(
         unit == 1 ? real : "(\(real) / \(Value(real: unit).sql))", target, isNullable: isNullable)
-      (value.inputs, value.weight) = (inputs, weight)
+      value.inputs = inputs
+      value.weight = weight
       return value
     default:
       switch spelling(for: target).flatMap({ try? FieldType(target).value(of: $0) }) {

@@ -29,7 +29,9 @@ extension SQLChecker {
     }
 
     let translator = translator(for: table)
-    var (defaults, uniqueKeys, checks): ([String: SQL], [[String]], [SQL]) = ([:], [], [])
+    var defaults: [String: SQL] = [:]
+    var uniqueKeys: [[String]] = []
+    var checks: [SQL] = []
     for (item, index) in constraints {
       let kind = item.string("contype")
       guard kind != "CONSTR_FOREIGN" else {
@@ -52,7 +54,8 @@ extension SQLChecker {
         name(
           ["\(table.name)_\(table.columns[index].name)_not_null"], [table.columns[index].name, "not_null"])
       case ("CONSTR_DEFAULT", let index?):
-        let (column, expression) = (table.columns[index], try item.child("raw_expr"))
+        let column = table.columns[index]
+        let expression = try item.child("raw_expr")
         let value = try translator.expression(expression)
         guard value.constant != nil || expression.kind == "A_Const" else {
           throw expression.error("a default must be a constant")
@@ -93,10 +96,8 @@ extension SQLChecker {
 
     for column in table.columns {
       guard case .numeric(let precision, _) = column.type else { continue }
-      let (name, largest) = (
-        SQL(name: "check \(checks.count + 1) (\(column.name.prefix(30)) fits \(column.type))"),
-        ColumnType.powerOfTen(precision) - 1
-      )
+      let name = SQL(name: "check \(checks.count + 1) (\(column.name.prefix(30)) fits \(column.type))")
+      let largest = ColumnType.powerOfTen(precision) - 1
       checks.append("CONSTRAINT \(name) CHECK (\(SQL(name: column.name)) BETWEEN \(-largest) AND \(largest))")
     }
 
@@ -146,7 +147,9 @@ extension SQLChecker {
     try node.allow(
       "idxname", "relation", "accessMethod", "indexParams", "whereClause", "unique", "if_not_exists")
     let place = try node.child("relation")
-    let (table, name, isUnique) = (try table(place), node.string("idxname"), node.has("unique"))
+    let table = try table(place)
+    let name = node.string("idxname")
+    let isUnique = node.has("unique")
     guard !name.isEmpty else { throw node.at("on").error("the index needs a name") }
     try checkNewName(name, at: node.at(name))
     guard node.string("accessMethod") == "btree" else { throw node.at("using").unsupported }
@@ -226,7 +229,8 @@ extension SQLChecker {
   private func translator(for table: Relation) -> Translator {
     let translator = Translator(.constraint, schema: self)
     let source = translator.source(table, name: table.name, alias: table.name)
-    (translator.scope.sources, translator.scope.columns) = ([source], source.columns)
+    translator.scope.sources = [source]
+    translator.scope.columns = source.columns
     return translator
   }
 

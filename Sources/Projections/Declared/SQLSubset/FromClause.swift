@@ -10,7 +10,9 @@ final class CommonTable {
   var uses = 0
 
   init(_ name: String, number: Int, query: Query) {
-    (self.name, sql, self.query) = (name, "varve_with_\(number)", query)
+    self.name = name
+    sql = "varve_with_\(number)"
+    self.query = query
   }
 }
 
@@ -45,9 +47,9 @@ extension Translator {
   /// Translates a `from` clause, and adds its sources to the scope.
   func from(_ items: [SyntaxNode]) throws(SourceError) -> SQL {
     let parts = try planned { () throws(SourceError) in try items.map(joined) }
-    (scope.sources, scope.columns, scope.dependencies) = (
-      parts.flatMap(\.sources), parts.flatMap(\.columns), parts.flatMap(\.dependencies)
-    )
+    scope.sources = parts.flatMap(\.sources)
+    scope.columns = parts.flatMap(\.columns)
+    scope.dependencies = parts.flatMap(\.dependencies)
     // In SQLite a comma binds as tightly as a join.
     return parts.isEmpty ? "" : " FROM \([parts[0].sql] + parts.dropFirst().map(\.operand))"
   }
@@ -57,7 +59,8 @@ extension Translator {
     let weights = schema.weights[relation.name]?.columns
     let columns = relation.columns.enumerated().map { index, column in
       var value = Value("\(prefix)\(SQL(name: column.name))", column.type, isNullable: column.isNullable)
-      (value.inputs, value.weight) = ([value.sql], weights?[index] ?? 1)
+      value.inputs = [value.sql]
+      value.weight = weights?[index] ?? 1
       return NamedValue(name: column.name, value: value)
     }
     // A unique constraint allows any number of NULLs.
@@ -95,16 +98,19 @@ extension Translator {
     if let select = node["subquery"] {
       try node.allow("subquery", "alias")
       let query = try query(select, in: scope.outer)
-      (sql, source) = ("(\(query.sql))", self.source(query, name: name, alias: alias))
+      sql = "(\(query.sql))"
+      source = self.source(query, name: name, alias: alias)
     } else if !node.has("schemaname"),
       let table = commonTables.last(where: { $0.name == node.string("relname") })
     {
       table.uses += 1
       try charge(table.weight, at: node)
-      (sql, source) = (table.sql, self.source(table.query, name: name, alias: alias))
+      sql = table.sql
+      source = self.source(table.query, name: name, alias: alias)
     } else {
       let relation = try schema.relation(node)
-      (sql, source) = (try read(relation, at: node), self.source(relation, name: name, alias: alias))
+      sql = try read(relation, at: node)
+      source = self.source(relation, name: name, alias: alias)
     }
     try charge(source.columns.count, at: node)
     try Self.rename(&source.columns, to: node["alias"]?.names("colnames") ?? [], at: node)
@@ -146,7 +152,8 @@ extension Translator {
 
   private func join(_ node: SyntaxNode) throws(SourceError) -> Joined {
     try node.allow("jointype", "larg", "rarg", "quals", "usingClause")
-    var (left, right) = try (joined(node.child("larg")), joined(node.child("rarg")))
+    var left = try joined(node.child("larg"))
+    var right = try joined(node.child("rarg"))
     let kind = String(node.string("jointype").dropFirst("JOIN_".count))
     let shared = node.names("usingClause")
     let place = node["quals"] ?? node.at("using")
@@ -164,7 +171,8 @@ extension Translator {
     var on = (sql: "(1 = 1)" as SQL, value: Value(integer: 1))
     if let clause = node["quals"] {
       let all = scope.sources
-      (scope.sources, scope.columns) = (left.sources + right.sources, left.columns + right.columns)
+      scope.sources = left.sources + right.sources
+      scope.columns = left.columns + right.columns
       on = try condition(clause)
       scope.sources = all
     } else if !shared.isEmpty {
@@ -175,7 +183,8 @@ extension Translator {
     }
     /// The equalities that give a column of one side a value from the other, or a constant.
     func equalities(from kept: Joined, to other: Joined) -> [Dependency] {
-      let (inputs, outputs) = (kept.values, other.values)
+      let inputs = kept.values
+      let outputs = other.values
       return on.value.equalities.filter { $0.inputs.isSubset(of: inputs) && $0.outputs.isSubset(of: outputs) }
     }
     var dependencies = on.value.equalities
@@ -202,7 +211,8 @@ extension Translator {
     for (name, pair) in try zip(shared, zip(sharedValues(left), sharedValues(right))) {
       var value =
         kind == "FULL" ? try coalesce([pair.0, pair.1], at: place) : kind == "RIGHT" ? pair.1 : pair.0
-      (value.inputs, value.weight) = ([value.sql], pair.0.weight + pair.1.weight)
+      value.inputs = [value.sql]
+      value.weight = pair.0.weight + pair.1.weight
       columns.append(NamedValue(name: name, value: value))
     }
     // SQLite 3.40 returns no rows at all if a join to the left of a right or full join has a constant condition that is false.
@@ -228,7 +238,9 @@ extension Translator {
     var parts: [SQL] = []
     for node in clause.list("ctes") {
       try node.allow("ctename", "aliascolnames", "ctematerialized", "ctequery")
-      let (name, body, before) = (node.string("ctename"), try node.child("ctequery"), weight)
+      let name = node.string("ctename")
+      let body = try node.child("ctequery")
+      let before = weight
       guard !commonTables.suffix(parts.count).contains(where: { $0.name == name }) else {
         throw node.error("\(name) is defined twice")
       }

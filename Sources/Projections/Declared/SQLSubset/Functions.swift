@@ -230,11 +230,13 @@ extension Translator {
       guard case .text(let text)? = try expression(parts[1]).constant, text.unicodeScalars.count == 1 else {
         throw parts[1].error("the escape must be one constant character")
       }
-      (right, escape) = (parts[0], text.unicodeScalars.first)
+      right = parts[0]
+      escape = text.unicodeScalars.first
     }
     let subject = try expression(node.child("lexpr")).require(.text, as: "the left side of like", at: node)
     let value = try expression(right).require(.text, as: "the pattern", at: right)
-    var (pattern, isAnchored) = (value.sql, false)
+    var pattern = value.sql
+    var isAnchored = false
     onlyCompares = false
     if case .text(let text)? = value.constant {
       isAnchored = !text.utf8.dropLast().contains(UInt8(ascii: "%"))
@@ -282,7 +284,9 @@ extension Translator {
     throws(SourceError) -> SQL
   {
     guard text.utf8.count <= 300 else { throw node.error("a pattern can have at most 300 bytes") }
-    var (glob, like, isEscaped) = ("", "", false)
+    var glob = ""
+    var like = ""
+    var isEscaped = false
     for character in text.unicodeScalars {
       if character == escape, !isEscaped {
         isEscaped = true

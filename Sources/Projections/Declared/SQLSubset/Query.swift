@@ -30,7 +30,8 @@ struct Query {
       var value = Value(
         "\(SQL(name: alias)).\(SQL(name: column.name))", column.value.type,
         isNullable: column.value.isNullable)
-      (value.inputs, value.weight) = ([value.sql], column.value.weight)
+      value.inputs = [value.sql]
+      value.weight = column.value.weight
       return NamedValue(name: column.name, value: value)
     }
   }
@@ -64,7 +65,11 @@ extension Translator {
       "windowClause", "valuesLists",
       "sortClause", "limitCount", "limitOffset", "limitOption", "withClause", "op", "all", "larg", "rarg")
     let before = (scope, commonTables)
-    defer { (scope, commonTables, depth) = (before.0, before.1, depth - 1) }
+    defer {
+      scope = before.0
+      commonTables = before.1
+      depth = depth - 1
+    }
     depth += 1
     guard depth <= Self.depthMaximum else { throw node.tooDeep }
     let with = try node["withClause"].map(commonTableClause) ?? ""
@@ -97,8 +102,10 @@ extension Translator {
     var tail = try from(node.list("fromClause"))
     tail += try filter(node)
     tail += try group(node)
-    (scope.ungrouped, scope.windows) = ([], node.list("windowClause"))
-    (scope.allowsAggregates, scope.allowsWindows) = (true, true)
+    scope.ungrouped = []
+    scope.windows = node.list("windowClause")
+    scope.allowsAggregates = true
+    scope.allowsWindows = true
     var columns = try outputs(node)
     for case (let index, let type?) in types.enumerated() where types.count == columns.count {
       columns[index].value = convert(columns[index].value, to: type) ?? columns[index].value
@@ -230,8 +237,12 @@ extension Translator {
 
   /// Adds `order by`, and returns true if it leaves no choice between rows that differ.
   private func order(_ query: inout Query, _ node: SyntaxNode) throws(SourceError) -> Bool {
-    var (terms, sorted, positions): ([SQL], [SQL], [Int]) = ([], [], [])
-    let (names, values, isSelect) = (query.columns.map(\.name), query.values, node.has("targetList"))
+    var terms: [SQL] = []
+    var sorted: [SQL] = []
+    var positions: [Int] = []
+    let names = query.columns.map(\.name)
+    let values = query.values
+    let isSelect = node.has("targetList")
     guard node.list("sortClause").count <= 200 else {
       throw node.at("order").error("order by can have at most 200 items")
     }
@@ -333,7 +344,8 @@ extension Translator {
 
   private func setOperation(_ node: SyntaxNode) throws(SourceError) -> Query {
     let name = node.string("op").dropFirst("SETOP_".count).lowercased()
-    let (place, keepsAll) = (node.at(name), node.has("all"))
+    let place = node.at(name)
+    let keepsAll = node.has("all")
     guard name == "union" || !keepsAll else { throw place.error("\(name) all is not supported") }
     let first = try node.child("larg")
     var sides = try planned(if: name != "union") { () throws(SourceError) in

@@ -36,8 +36,10 @@ final class Scope {
   var groups: [SQL] = []
   /// The other columns of the sources whose keys are in `groups`.
   var impliedGroups: Set<SQL> = []
-  var (allowsAggregates, allowsWindows) = (false, false)
-  var (hasAggregates, hasWindows) = (false, false)
+  var allowsAggregates = false
+  var allowsWindows = false
+  var hasAggregates = false
+  var hasWindows = false
   /// Every use of a column so far, also by subqueries.
   var uses: [SQL] = []
   var outerUses = 0

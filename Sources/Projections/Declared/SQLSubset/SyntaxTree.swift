@@ -125,9 +125,11 @@ struct SyntaxNode {
 
   fileprivate init(_ value: JSONValue, in tree: SyntaxTree, near index: Int) {
     if let member = value.object?.members.first, member.key.first?.isUppercase == true {
-      (kind, fields) = (member.key, member.value)
+      kind = member.key
+      fields = member.value
     } else {
-      (kind, fields) = ("", value)
+      kind = ""
+      fields = value
     }
     self.tree = tree
     self.index = fields["location"]?.number?.int64.flatMap { tree.tokenAt[Int($0)] } ?? index

@@ -115,7 +115,8 @@ extension Translator {
         (1...Day.epoch).contains(length),
         case .integer(let origin)? = try argument(2, .timestamptz).constant
       else { throw node.error("date_bin needs a constant interval above zero, and a constant origin") }
-      let (value, shift) = (try argument(1, .timestamptz), Day.epoch + length - (origin + Day.epoch) % length)
+      let value = try argument(1, .timestamptz)
+      let shift = Day.epoch + length - (origin + Day.epoch) % length
       let start: SQL = "(\(value.sql) + \(shift)) / \(length) * \(length) - \(shift)"
       return Value(.call("max", postgres: "int8larger", [start, "\(-Day.epoch)"]), .timestamptz, of: [value])
     default:
@@ -149,7 +150,8 @@ extension Translator {
 
   /// The seconds are in thousandths.
   private static func fields(of time: SQL) -> [String: SQL] {
-    let (day, elapsed): (Day, SQL) = (Day(of: time), "(\(time) + \(Day.epoch))")
+    let day: Day = Day(of: time)
+    let elapsed: SQL = "(\(time) + \(Day.epoch))"
     return [
       "year": day.year, "quarter": "(\(day.month) + 2) / 3", "month": day.month, "day": day.ofMonth,
       "doy": day.ofYear,
@@ -172,7 +174,10 @@ extension Translator {
     let invalid = node.error(
       "a format has some of \(Self.patterns.map(\.code).joined(separator: ", ")), and other letters only in double quotes"
     )
-    var (rest, parts, isQuoted, count) = (pattern[...], [SQL](), false, 0)
+    var rest = pattern[...]
+    var parts = [SQL]()
+    var isQuoted = false
+    var count = 0
     while let next = rest.first {
       if !isQuoted, let known = Self.patterns.first(where: { rest.hasPrefix($0.code) }),
         var field = fields[known.field]

@@ -37,7 +37,9 @@ final class Translator {
   var castsDeclareParameters = false
 
   init(_ purpose: Purpose, schema: SQLChecker, parameters: [Relation.Column] = []) {
-    (self.purpose, self.schema, self.parameters) = (purpose, schema, parameters)
+    self.purpose = purpose
+    self.schema = schema
+    self.parameters = parameters
   }
 
   /// True if the statement decides what the tables hold.
@@ -222,7 +224,8 @@ final class Translator {
     case ("AEXPR_OP", "+"), ("AEXPR_OP", "-"), ("AEXPR_OP", "*"), ("AEXPR_OP", "/"), ("AEXPR_OP", "%"):
       onlyCompares = false
       if let time = try addingMonths(node, symbol) { return time }
-      let (left, right) = try (node["lexpr"].map(expression), expression(node.child("rexpr")))
+      let left = try node["lexpr"].map(expression)
+      let right = try expression(node.child("rexpr"))
       let zero = Value(integer: 0).retyped(right.type == .interval ? .interval : .integer)
       return try arithmetic(left ?? zero, symbol, right, at: node)
     case ("AEXPR_OP", "||"):
@@ -251,7 +254,8 @@ final class Translator {
       return try like(node, ignoresCase: kind == "AEXPR_ILIKE", isNegated: symbol.hasPrefix("!"))
     }
     let values = try unify(operands(node), at: node)
-    let (left, rest) = (values[0].sql, values.dropFirst().map(\.sql))
+    let left = values[0].sql
+    let rest = values.dropFirst().map(\.sql)
     switch kind {
     case "AEXPR_IN" where rest.count == 1:
       // A list of one subquery would be read as the subquery itself, which differs if it has no row.
@@ -283,7 +287,8 @@ final class Translator {
     guard ["=", "<>", "<", "<=", ">", ">="].contains(symbol) else {
       throw node.error("the operator \(node.token.excerpt) is not supported")
     }
-    let (left, right) = try (row(node.child("lexpr")), row(node.child("rexpr")))
+    let left = try row(node.child("lexpr"))
+    let right = try row(node.child("rexpr"))
     guard !(left + right).contains(where: { $0.type == nil }) else {
       throw node.error("a comparison with null is never true", hint: "write is null or is not null")
     }
@@ -312,7 +317,8 @@ final class Translator {
 
   private func logic(_ node: SyntaxNode) throws(SourceError) -> Value {
     let parts = try node.list("args").map(condition)
-    let (terms, values) = (parts.map(\.sql), parts.map(\.value))
+    let terms = parts.map(\.sql)
+    let values = parts.map(\.value)
     guard terms.count <= 256 else {
       throw node.error("more than 256 conditions are combined", hint: "use in (...)")
     }
@@ -359,7 +365,8 @@ final class Translator {
       return Value(condition: "EXISTS (\(select.has("limitOffset") ? query.nested : query.sql))", of: [])
     case "ANY_SUBLINK" where ["", "="].contains(node.builtinName("operName")):
       return try planned { () throws(SourceError) in
-        let (left, query) = try (row(node.child("testexpr")), self.query(select, in: scope))
+        let left = try row(node.child("testexpr"))
+        let query = try self.query(select, in: scope)
         guard left.count == query.columns.count else {
           throw node.error("the two sides have different numbers of values")
         }

@@ -128,7 +128,9 @@ struct Value {
   var weight = 1
 
   init(_ sql: SQL, _ type: ColumnType?, isNullable: Bool) {
-    (self.sql, self.type, self.isNullable) = (sql, type, isNullable)
+    self.sql = sql
+    self.type = type
+    self.isNullable = isNullable
   }
 
   /// The result of an operation that is NULL if one of its operands is.

@@ -21,7 +21,8 @@ extension Translator {
     if node.kind == "InsertStmt" { return try insert(node, into: table, target) }
 
     try node.allow("relation", "targetList", "whereClause")
-    (scope.sources, scope.columns) = ([target], target.columns)
+    scope.sources = [target]
+    scope.columns = target.columns
     let name = SQL(name: table.name)
     var filter = try filter(node)
     let isSingle = scope.isUnique([])
@@ -47,7 +48,8 @@ extension Translator {
     throws(SourceError) -> (SQL, Set<String>)
   {
     let hint = "compare the whole key with =, so that the statement changes one row"
-    var (parts, names): ([SQL], Set<String>) = ([], [])
+    var parts: [SQL] = []
+    var names: Set<String> = []
     reads.remove(table.name)
     for item in node.list("targetList") {
       guard !item.has("indirection") else { throw item.error("name the column without its table after set") }
@@ -118,9 +120,8 @@ extension Translator {
       }
     }
     guard updates else { return ("\(sql) DO NOTHING", .init(.insert, table.name)) }
-    (scope.sources, scope.columns) = (
-      [target, source(table, name: "excluded", alias: "excluded")], target.columns
-    )
+    scope.sources = [target, source(table, name: "excluded", alias: "excluded")]
+    scope.columns = target.columns
     let (update, names) = try assignments(conflict, of: table, isSingle: rows.isUnique([]), withFilter: true)
     return ("\(sql) DO UPDATE \(update)", .init(.insert, table.name, updatedColumns: names))
   }
@@ -143,7 +144,8 @@ extension Translator {
         sql: "SELECT \(values) FROM (\(query.sql)) AS q WHERE true",
         isUnique: try convert(query, to: types, at: node).isUnique, isOrdered: false)
     }
-    var (rows, constants): ([SQL], [[SQLValue?]]) = ([], [])
+    var rows: [SQL] = []
+    var constants: [[SQLValue?]] = []
     for list in node.list("valuesLists") {
       let values = try expressions(list.list("items"))
       rows.append("(\(try row(values, list.list("items"))))")

@@ -125,7 +125,8 @@ public struct AccessDomain: Domain {
   {
     _ = try index(of: name, among: existing, for: grantor)
     var event = Varve_Access_V1_PrincipalRevoked()
-    (event.name, event.actor) = (name, grantor.name)
+    event.name = name
+    event.actor = grantor.name
     return NewEvent(.revoked(event), about: name)
   }
 }

@@ -36,12 +36,15 @@ extension Varve_Access_V1_PrincipalAdded {
     servers = principal.servers ?? []
     for (name, right) in principal.projections.rights.sorted(by: { $0.key < $1.key }) {
       var grant = Varve_Access_V1_ProjectionGrant()
-      (grant.name, grant.right) = (name, right.rawValue)
+      grant.name = name
+      grant.right = right.rawValue
       projections.append(grant)
     }
     if let user = principal.files {
       files.right = Varve_Access_V1_Right(user.permission)
-      (files.uid, files.gid, files.gids) = (user.user, user.group, user.groups)
+      files.uid = user.user
+      files.gid = user.group
+      files.gids = user.groups
     }
     certificate = principal.certificate ?? ""
     subject = principal.subject ?? ""
@@ -83,7 +86,8 @@ extension Principal {
       let event = try? Varve_Access_V1_PrincipalAdded(serializedBytes: bytes), event.name == name
     else { return nil }
     var other = Principal(rightsOf: event)
-    (other.digest, other.token) = (digest, token)
+    other.digest = digest
+    other.token = token
     other.files?.key = files?.key
     return other.encodedRights == text ? other : nil
   }
@@ -178,7 +182,8 @@ extension StoredPrincipal {
 
   private static func read(_ values: [SQLValue]) throws(DatabaseError) -> StoredPrincipal {
     var row = SQLRow(values, of: "principals")
-    let (name, right): (String, Int) = (try row.take(), try row.take())
+    let name: String = try row.take()
+    let right: Int = try row.take()
     var principal = Principal(Varve_Access_V1_Right.permissions[right], name: name)
     principal.source = .log
     principal.topics = try list(row.take(), \.string)
@@ -188,14 +193,15 @@ extension StoredPrincipal {
       Varve_Access_V1_Right.permissions[try row.take() as Int], user: try row.take(), group: try row.take(),
       groups: try list(row.take()) { UInt32($0.text()) } ?? [])
     if files.permission != .none { principal.files = files }
-    let (certificate, subject): (String, String) = (try row.take(), try row.take())
+    let certificate: String = try row.take()
+    let subject: String = try row.take()
     principal.certificate = certificate.isEmpty ? nil : certificate
     principal.subject = subject.isEmpty ? nil : subject
     let digest: ByteBuffer = try row.take()
     principal.digest = Digest(digest.readable)
-    let (salt, addedBy, addedAt): (ByteBuffer, String, Int64) = (
-      try row.take(), try row.take(), try row.take()
-    )
+    let salt: ByteBuffer = try row.take()
+    let addedBy: String = try row.take()
+    let addedAt: Int64 = try row.take()
     let vouched = try list(row.take(), \.string)
     let projections: String = try row.take()
     guard let grants = (try? JSONValue(parsing: projections))?.object else {

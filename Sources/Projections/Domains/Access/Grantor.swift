@@ -9,11 +9,15 @@ public struct Grantor: Sendable {
   private let reserved: ReservedNames
 
   public init(owner name: String) {
-    (self.name, own, reserved) = (name, nil, ReservedNames())
+    self.name = name
+    own = nil
+    reserved = ReservedNames()
   }
 
   public init(_ principal: Principal, reserved: ReservedNames) {
-    (name, own, self.reserved) = (principal.name, principal, reserved)
+    name = principal.name
+    own = principal
+    self.reserved = reserved
   }
 
   /// Describes something that `other` has and the grantor lacks; nil if there is nothing.

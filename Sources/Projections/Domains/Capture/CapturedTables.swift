@@ -223,7 +223,9 @@ public struct CapturedTables: Sendable {
   ) -> Varve_Canal_V1_TableDescribed? {
     let known = tables[old ?? name]
     var event = Varve_Canal_V1_TableDescribed()
-    (event.database, event.name, event.columns) = (name.database, name.table, columns)
+    event.database = name.database
+    event.name = name.table
+    event.columns = columns
     event.virtualColumns = virtualColumns ?? known?.virtualColumns ?? []
     if !mirror.isEmpty {
       // A mirror keeps its names, unless they may be the cause of its failure.
@@ -241,10 +243,14 @@ public struct CapturedTables: Sendable {
         }
     }
     if var known, old == nil {
-      (known.table, known.replaces, known.mirrorFailure, known.addedValues) = (0, 0, "", ByteBuffer())
+      known.table = 0
+      known.replaces = 0
+      known.mirrorFailure = ""
+      known.addedValues = ByteBuffer()
       if known == event { return nil }
     }
-    (event.table, event.replaces) = (nextTable, known?.table ?? 0)
+    event.table = nextTable
+    event.replaces = known?.table ?? 0
     return event
   }
 

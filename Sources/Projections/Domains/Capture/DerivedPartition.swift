@@ -50,7 +50,8 @@ struct DerivedPartition {
     records[records.count - 1].headers.append(
       RecordHeader(key: Self.positionHeader, value: ByteBuffer("\(last)")))
     try await partition.append(records)
-    (records, bytes) = ([], 0)
+    records = []
+    bytes = 0
   }
 
   /// The offset after the last message.

@@ -91,7 +91,8 @@ enum MirrorLayout {
 
   /// The name itself if it is free, otherwise with the lowest number that makes it so.
   private static func take(_ name: String, from taken: inout Set<String>, bytes: Int) -> String {
-    var (candidate, number) = (name, 1)
+    var candidate = name
+    var number = 1
     while !taken.isDisjoint(with: spellings(candidate, bytes: bytes)) {
       number += 1
       candidate = numbered(name, number, bytes: bytes)
@@ -129,7 +130,9 @@ enum MirrorLayout {
 extension Varve_Canal_V1_MirrorColumn {
   fileprivate init(_ name: String, source: Int, isNumber: Bool = false) {
     self.init()
-    (self.name, self.source, self.isNumber) = (name, UInt32(source), isNumber)
+    self.name = name
+    self.source = UInt32(source)
+    self.isNumber = isNumber
   }
 }
 

@@ -303,7 +303,8 @@ final class MirroredTable: Sendable {
     from former: String, of old: MirroredTable, adding added: ByteBuffer, in tables: TableWriter
   ) throws(DatabaseError) {
     let exact = Dictionary(old.fields.map { (old.columns[$0.source].name, $0) }) { _, last in last }
-    var (common, values): ([Field], [String]) = ([], [])
+    var common: [Field] = []
+    var values: [String] = []
     var conditions: [String] = []
     for field in fields {
       guard let source = exact[columns[field.source].name], Self.isKept(old.columns[source.source], as: field)

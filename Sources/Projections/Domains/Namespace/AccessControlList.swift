@@ -73,7 +73,8 @@ public struct AccessControlList: Hashable, Sendable {
     }
     var entries: [Entry] = []
     for offset in stride(from: headerBytes, to: value.count, by: entryBytes) {
-      let (permissions, id) = (number(at: offset + 2, bytes: 2), number(at: offset + 4, bytes: 4))
+      let permissions = number(at: offset + 2, bytes: 2)
+      let id = number(at: offset + 4, bytes: 4)
       guard let tag = Tag(rawValue: UInt16(number(at: offset, bytes: 2))), permissions <= 7,
         !tag.isNamed || id != noID
       else { throw invalid("has an entry with an invalid tag, permission or ID") }

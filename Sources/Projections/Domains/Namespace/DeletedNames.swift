@@ -14,7 +14,8 @@ public struct DeletedName: Hashable, Sendable {
   public var file: FileAttributes
 
   init(_ row: inout SQLRow) throws(DatabaseError) {
-    (directory, name) = (try row.take(), try row.take())
+    directory = try row.take()
+    name = try row.take()
     deleted = Timestamp(nanoseconds: try row.take())
     directoryModified = try row.take(Int64?.self).map { Timestamp(nanoseconds: $0) }
     isRestored = try row.take(Int.self) != 0
@@ -93,7 +94,8 @@ extension NamespaceQueries {
   /// Returns a path of an inode, or its last path if it is deleted. Returns nil if a directory on the path
   /// was purged.
   public func lastPath(of inode: InodeNumber) async throws(DatabaseError) -> String? {
-    var (inode, names) = (inode, [ByteBuffer]())
+    var inode = inode
+    var names = [ByteBuffer]()
     while let (name, directory) = try await lastName(of: inode) {
       names.append(name)
       inode = directory

@@ -49,7 +49,8 @@ public struct DeletionHistory: Sendable {
     of path: [ByteBuffer], asOf: Timestamp?, destination: InodeNumber? = nil,
     reading queries: NamespaceQueries
   ) async throws(DatabaseError) {
-    (self.path, self.asOf) = (path, asOf)
+    self.path = path
+    self.asOf = asOf
     for name in path.dropLast() { try await enter(name, queries) }
     try await readTarget(queries)
     var waiting = Self.subdirectories(of: target)

@@ -14,7 +14,10 @@ public struct DirectorySearch: Sendable {
     public let value: Int64
     public let name: ByteBuffer
 
-    public init(value: Int64, name: ByteBuffer) { (self.value, self.name) = (value, name) }
+    public init(value: Int64, name: ByteBuffer) {
+      self.value = value
+      self.name = name
+    }
   }
 
   public let directory: InodeNumber

@@ -172,11 +172,12 @@ extension AttributeChange {
   /// Returns the attributes of a file without privileges after this change, which has no size.
   public func applied(to file: FileAttributes, at time: Timestamp) -> FileAttributes {
     var file = file
-    (file.mode, file.user, file.group) = (
-      (mode ?? file.mode) & 0o7777, user ?? file.user, group ?? file.group
-    )
+    file.mode = (mode ?? file.mode) & 0o7777
+    file.user = user ?? file.user
+    file.group = group ?? file.group
     file.accessed = accessed?.timestamp(time) ?? file.accessed
-    (file.modified, file.changed) = (modified?.timestamp(time) ?? file.modified, time)
+    file.modified = modified?.timestamp(time) ?? file.modified
+    file.changed = time
     return file
   }
 }

@@ -9,7 +9,10 @@ public struct FileStripe: Hashable, Sendable {
     /// See `StoredInode.folder`.
     public let folder: String
 
-    public init(fileID: UUID, folder: String) { (self.fileID, self.folder) = (fileID, folder) }
+    public init(fileID: UUID, folder: String) {
+      self.fileID = fileID
+      self.folder = folder
+    }
   }
 
   /// See `StripeIndex`.
@@ -75,7 +78,8 @@ public struct FileStripe: Hashable, Sendable {
     disks = try Self.disks(inList: try row.take())
     format = try row.take()
     policyDataChunks = try row.take()
-    let (id, folder) = (try row.take(UUID?.self), try row.take(String?.self))
+    let id = try row.take(UUID?.self)
+    let folder = try row.take(String?.self)
     origin = id.map { Origin(fileID: $0, folder: folder ?? "") }
   }
 
@@ -113,7 +117,10 @@ public struct FileStripe: Hashable, Sendable {
     message.disks = disks
     message.format = format == 2 ? 0 : UInt32(format)
     message.policyDataChunks = UInt32(policyDataChunks)
-    if let origin { (message.origin, message.originFolder) = (bytes(of: origin.fileID), origin.folder) }
+    if let origin {
+      message.origin = bytes(of: origin.fileID)
+      message.originFolder = origin.folder
+    }
     return message
   }
 }

@@ -184,7 +184,8 @@ public struct ServiceRun: Hashable, Sendable {
   public let isRunning: Bool
 
   public init(generation: UUID, isRunning: Bool) {
-    (self.generation, self.isRunning) = (generation, isRunning)
+    self.generation = generation
+    self.isRunning = isRunning
   }
 }
 

@@ -188,7 +188,9 @@ struct NamespaceDecider {
     event.inode = InodeNumber.root.rawValue
     event.fileID = bytes(of: newIdentifier())
     event.kind = .directory
-    (event.mode, event.user, event.group) = (mode & 0o7777, user, group)
+    event.mode = mode & 0o7777
+    event.user = user
+    event.group = group
     return accepted(.created(event), about: .root)
   }
 
@@ -218,14 +220,16 @@ struct NamespaceDecider {
     event.inode = if let reserved { reserved.rawValue } else { try await nextNumber().rawValue }
     let id = node.fileID ?? newIdentifier()
     event.fileID = bytes(of: id)
-    (event.directory, event.name) = (number.rawValue, name)
+    event.directory = number.rawValue
+    event.name = name
     event.kind = Varve_Files_V1_Kind(rawValue: node.kind.rawValue) ?? .unspecified
     let (mode, accessACL) =
       node.kind == .symbolicLink
       ? (node.mode & 0o7777, nil) : directory.inheritance(mode: node.mode, maskedBits: node.maskedBits)
     let defaultACL = node.kind == .directory ? directory.defaultACL : nil
     event.mode = mode
-    (event.user, event.group) = (caller.user, caller.group)
+    event.user = caller.user
+    event.group = caller.group
     // Files in a set-group-id directory have its group.
     if directory.mode & 0o2000 != 0 {
       event.group = directory.group
@@ -237,14 +241,16 @@ struct NamespaceDecider {
       }
     }
     if node.kind == .characterDevice || node.kind == .blockDevice { event.device = node.device }
-    (event.target, event.folder) = (node.target, node.folder)
+    event.target = node.target
+    event.folder = node.folder
     var attributes = FileAttributes(
       inode: InodeNumber(event.inode), fileID: id, kind: node.kind, mode: event.mode,
       links: node.kind == .directory ? 2 : 1, user: event.user, group: event.group,
       size: UInt64(node.target.count), storedBytes: 0, accessed: now, modified: now, changed: now,
       created: now,
       generation: 1, device: event.device)
-    (attributes.accessACL, attributes.defaultACL) = (accessACL, defaultACL)
+    attributes.accessACL = accessACL
+    attributes.defaultACL = defaultACL
     var events = [NamespaceEvent.created(event)]
     for kind in AccessControlList.Kind.allCases {
       guard let list = attributes.acl(kind) else { continue }
@@ -272,7 +278,9 @@ struct NamespaceDecider {
     try checkNotUpload(name, of: attributes)
     try checkNotStaging(name, in: number, caller)
     var event = Varve_Files_V1_Linked()
-    (event.inode, event.directory, event.name) = (inode.rawValue, number.rawValue, name)
+    event.inode = inode.rawValue
+    event.directory = number.rawValue
+    event.name = name
     event.cookie = try await nextNumber().rawValue
     attributes.links += 1
     return accepted(.linked(event), about: number, changed(attributes))
@@ -307,7 +315,9 @@ struct NamespaceDecider {
     _ attributes: FileAttributes, _ name: ByteBuffer, from directory: InodeNumber
   ) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_Unlinked()
-    (event.inode, event.directory, event.name) = (attributes.inode.rawValue, directory.rawValue, name)
+    event.inode = attributes.inode.rawValue
+    event.directory = directory.rawValue
+    event.name = name
     event.isDirectory = attributes.kind == .directory
     event.isLast = attributes.isLastLink
     return accepted(.unlinked(event), about: directory, renamed: [event.inode])
@@ -363,8 +373,10 @@ struct NamespaceDecider {
     if let replaced, replaced.kind == .directory { try await checkEmpty(replaced.inode) }
     var event = Varve_Files_V1_Renamed()
     event.inode = inode.inode.rawValue
-    (event.directory, event.name) = (rename.directory.rawValue, rename.name)
-    (event.newDirectory, event.newName) = (rename.newDirectory.rawValue, rename.newName)
+    event.directory = rename.directory.rawValue
+    event.name = rename.name
+    event.newDirectory = rename.newDirectory.rawValue
+    event.newName = rename.newName
     event.cookie = try await cookie(for: rename).rawValue
     event.isDirectory = inode.kind == .directory
     event.replaced = replaced?.inode.rawValue ?? 0
@@ -394,10 +406,14 @@ struct NamespaceDecider {
     _ rename: Rename, _ inode: FileAttributes, _ other: FileAttributes
   ) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_Exchanged()
-    (event.inode, event.otherInode) = (inode.inode.rawValue, other.inode.rawValue)
-    (event.directory, event.name) = (rename.directory.rawValue, rename.name)
-    (event.otherDirectory, event.otherName) = (rename.newDirectory.rawValue, rename.newName)
-    (event.isDirectory, event.otherIsDirectory) = (inode.kind == .directory, other.kind == .directory)
+    event.inode = inode.inode.rawValue
+    event.otherInode = other.inode.rawValue
+    event.directory = rename.directory.rawValue
+    event.name = rename.name
+    event.otherDirectory = rename.newDirectory.rawValue
+    event.otherName = rename.newName
+    event.isDirectory = inode.kind == .directory
+    event.otherIsDirectory = other.kind == .directory
     return accepted(.exchanged(event), about: rename.directory, renamed: [event.inode, event.otherInode])
   }
 
@@ -428,8 +444,14 @@ struct NamespaceDecider {
     event.inode = inode.rawValue
     var events: [NamespaceEvent] = []
     if change.user != nil || change.group != nil {
-      if let user = change.user { (event.user, attributes.user) = (user, user) }
-      if let group = change.group { (event.group, attributes.group) = (group, group) }
+      if let user = change.user {
+        event.user = user
+        attributes.user = user
+      }
+      if let group = change.group {
+        event.group = group
+        attributes.group = group
+      }
       // A program must not keep its set-ID bits under a new owner. Linux clears them even if root changes the
       // owner.
       if attributes.kind != .directory && attributes.hasPrivileges {
@@ -462,7 +484,8 @@ struct NamespaceDecider {
 
   private func access(_ inode: InodeNumber, at time: Int64) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_Accessed()
-    (event.inode, event.accessedNs) = (inode.rawValue, time)
+    event.inode = inode.rawValue
+    event.accessedNs = time
     return accepted(.accessed(event), about: inode)
   }
 
@@ -530,8 +553,12 @@ extension FileAttributes {
     message.inode = inode.rawValue
     message.fileID = bytes(of: fileID)
     message.kind = UInt32(kind.rawValue)
-    (message.mode, message.links, message.user, message.group) = (mode, links, user, group)
-    (message.size, message.storedBytes) = (size, storedBytes)
+    message.mode = mode
+    message.links = links
+    message.user = user
+    message.group = group
+    message.size = size
+    message.storedBytes = storedBytes
     message.accessedNs = accessed.nanoseconds
     message.modifiedNs = modified.nanoseconds
     message.changedNs = changed.nanoseconds
@@ -616,7 +643,8 @@ extension NamespaceDecider {
       attributes.dropPrivileges()
       event.mode = attributes.mode
     }
-    (attributes.size, attributes.storedBytes) = (change.size, storedBytes)
+    attributes.size = change.size
+    attributes.storedBytes = storedBytes
     attributes.modified = Timestamp(nanoseconds: event.modifiedNs)
     if !change.isMerge { attributes = changed(attributes) }
     if change.request.attributes == AttributeChange() { return ([.written(event)], attributes) }
@@ -667,7 +695,8 @@ extension NamespaceDecider {
     guard let current = try await held(stripe.index, version: version, of: origin) else {
       throw refuse(.stale, "stripe \(stripe.index) was written again")
     }
-    var (event, reply) = (Varve_Files_V1_StripesMoved(), Reply())
+    var event = Varve_Files_V1_StripesMoved()
+    var reply = Reply()
     event.stripes = [stripe.message]
     if stripe.version != version {
       guard stripe.version > version, stripe.contentBytes == current.stripe.contentBytes,
@@ -716,9 +745,14 @@ extension NamespaceDecider {
     if attributes.links >= NamespaceLimits.linksMaximum { throw refuse(.tooManyLinks) }
     try checkNotUpload(name, of: attributes)
     var event = Varve_Files_V1_Restored()
-    (event.inode, event.directory, event.name) = (inode.rawValue, directory.rawValue, name)
+    event.inode = inode.rawValue
+    event.directory = directory.rawValue
+    event.name = name
     event.cookie = try await nextNumber().rawValue
-    if let former { (event.formerDirectory, event.formerName) = (former.directory.rawValue, former.name) }
+    if let former {
+      event.formerDirectory = former.directory.rawValue
+      event.formerName = former.name
+    }
     if let directoryModified { event.directoryModifiedNs = directoryModified.nanoseconds }
     if isDirectory {
       // A kernel never uses a removed directory again. The new ID makes mounts treat the restored directory
@@ -765,19 +799,22 @@ extension NamespaceDecider {
 
   func recordRun(_ run: ServiceRun) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_RunChanged()
-    (event.generation, event.isRunning) = (bytes(of: run.generation), run.isRunning)
+    event.generation = bytes(of: run.generation)
+    event.isRunning = run.isRunning
     return accepted(.runChanged(event), key: EventKey.disks)
   }
 
   func recordLockHolder(_ client: UUID, _ isPresent: Bool) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_LockHolderChanged()
-    (event.client, event.isPresent) = (bytes(of: client), isPresent)
+    event.client = bytes(of: client)
+    event.isPresent = isPresent
     return accepted(.lockHolderChanged(event), key: EventKey.locks)
   }
 
   func recordScrub(_ cursor: ScrubCursor) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_Scrubbed()
-    (event.inode, event.stripe) = (cursor.last.inode.rawValue, cursor.last.index)
+    event.inode = cursor.last.inode.rawValue
+    event.stripe = cursor.last.index
     event.beganMs = cursor.began
     return accepted(.scrubbed(event), key: EventKey.disks)
   }
@@ -848,14 +885,16 @@ extension NamespaceDecider {
     } else if caller.isRestricted && caller.user != inode.user {
       throw refuse(.notPermitted, "only the owner and root may change an ACL")
     }
-    var (attributes, events) = (inode, [NamespaceEvent]())
+    var attributes = inode
+    var events = [NamespaceEvent]()
     if kind == .access, let list {
       attributes.mode = attributes.mode & 0o7000 | list.mode
       // The kernel leaves clearing the set-group-ID bit to the file system, so this rule also applies to
       // callers whose permissions it has checked.
       if caller.user != 0 && !caller.isMember(of: attributes.group) { attributes.mode &= ~0o2000 }
       var event = Varve_Files_V1_AttributesSet()
-      (event.inode, event.mode) = (inode.inode.rawValue, attributes.mode)
+      event.inode = inode.inode.rawValue
+      event.mode = attributes.mode
       events.append(.attributesSet(event))
     }
     let stored = kind == .access && list?.isMinimal == true ? nil : list
@@ -874,11 +913,14 @@ extension NamespaceEvent {
   static func setting(_ name: ByteBuffer, to value: ByteBuffer?, of inode: InodeNumber) -> NamespaceEvent {
     guard let value else {
       var event = Varve_Files_V1_ExtendedAttributeRemoved()
-      (event.inode, event.name) = (inode.rawValue, name)
+      event.inode = inode.rawValue
+      event.name = name
       return .extendedAttributeRemoved(event)
     }
     var event = Varve_Files_V1_ExtendedAttributeSet()
-    (event.inode, event.name, event.value) = (inode.rawValue, name, value)
+    event.inode = inode.rawValue
+    event.name = name
+    event.value = value
     return .extendedAttributeSet(event)
   }
 }

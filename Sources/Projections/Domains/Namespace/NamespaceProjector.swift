@@ -351,7 +351,8 @@ struct NamespaceProjector {
   // MARK: Deleted files
 
   func restore(_ event: Varve_Files_V1_Restored) throws(DatabaseError) {
-    let (inode, isDirectory) = (InodeNumber(event.inode), !event.directoryID.isEmpty)
+    let inode = InodeNumber(event.inode)
+    let isDirectory = !event.directoryID.isEmpty
     try addEntry(event.name, in: event.directory, event.inode, cookie: event.cookie)
     try recounting(inode, if: !isDirectory) { () throws(DatabaseError) in
       try countLinks(isDirectory ? 2 : 1, of: event.inode)
@@ -498,7 +499,8 @@ extension NamespaceProjector {
   /// Removes stripes. The inode must have been kept first: its last kept row tells which snapshots have the
   /// file, so that snapshots which were taken after its deletion do not hold its content.
   private func removeStripes(_ indexes: Range<UInt64>, of inode: InodeNumber) throws(DatabaseError) {
-    let (first, end) = (Int64(clamping: indexes.lowerBound), Int64(clamping: indexes.upperBound))
+    let first = Int64(clamping: indexes.lowerBound)
+    let end = Int64(clamping: indexes.upperBound)
     try tables.write(
       """
       INSERT INTO kept_stripes (

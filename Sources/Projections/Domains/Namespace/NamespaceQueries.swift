@@ -170,7 +170,8 @@ public struct NamespaceQueries {
 
   /// Returns a path of an inode; nil if it has none. Names that are not UTF-8 have replacement characters.
   public func path(of inode: InodeNumber) async throws(DatabaseError) -> String? {
-    var (inode, names) = (inode, [ByteBuffer]())
+    var inode = inode
+    var names = [ByteBuffer]()
     while inode != .root {
       guard let (name, directory) = try await name(of: inode) else { return nil }
       names.append(name)
@@ -233,7 +234,9 @@ public struct NamespaceQueries {
     let files = try await tables.first(
       "SELECT files, size_high, size_low, named_bytes FROM file_system WHERE single = 1"
     ) { row throws(DatabaseError) in
-      let (count, high, low) = (try row.take(Int.self), try row.take(Int.self), try row.take(Int.self))
+      let count = try row.take(Int.self)
+      let high = try row.take(Int.self)
+      let low = try row.take(Int.self)
       return (count, Int(clamping: (Int128(high) << 32) + Int128(low)), try row.take(Int.self))
     }
     let stripes = try await tables.first(
@@ -597,10 +600,12 @@ extension NamespaceQueries {
       WHERE newest IS NOT NULL ORDER BY inode, stripe, since LIMIT ?5
       """, last.inode.live, Int64(clamping: last.index), Int64(since), lists, maximum
     ) { row throws(DatabaseError) in
-      let (inode, number) = (try row.take(InodeNumber.self), UInt64(try row.take(Int64.self)))
+      let inode = try row.take(InodeNumber.self)
+      let number = UInt64(try row.take(Int64.self))
       return (InodeNumber(inode, inSlot: InodeNumber.slot(ofSnapshot: number)), try FileStripe(&row))
     }
-    var (listed, files) = ([ListedStripe](), [InodeNumber: StoredInode]())
+    var listed = [ListedStripe]()
+    var files = [InodeNumber: StoredInode]()
     for (number, stripe) in rows {
       if files[number] == nil { files[number] = try await inode(number) }
       guard let file = files[number] else {

@@ -20,8 +20,12 @@ public struct NewFile: Hashable, Sendable {
     _ inode: InodeNumber, _ node: NewInode, name: ByteBuffer, in directory: InodeNumber, as caller: Caller,
     at created: Timestamp
   ) {
-    (self.inode, self.node, self.name) = (inode, node, name)
-    (self.directory, self.caller, self.created) = (directory, caller, created)
+    self.inode = inode
+    self.node = node
+    self.name = name
+    self.directory = directory
+    self.caller = caller
+    self.created = created
   }
 }
 
@@ -68,7 +72,8 @@ extension NamespaceDecider {
     if content.size > 0 {
       // The content is written last, so that it is never under permissions that its writer has withdrawn.
       let written = try await write(content, to: StoredInode(attributes))
-      (events, attributes) = (events + self.events(of: written, about: file.inode), written.attributes)
+      events = events + self.events(of: written, about: file.inode)
+      attributes = written.attributes
     }
     var reply = Reply()
     reply.attributes = attributes.message

@@ -17,7 +17,10 @@ public struct Replacement: Hashable, Sendable {
   public init(
     of replaced: InodeNumber, by source: InodeNumber, named name: ByteBuffer, in directory: InodeNumber
   ) {
-    (self.replaced, self.source, sourceName, sourceDirectory) = (replaced, source, name, directory)
+    self.replaced = replaced
+    self.source = source
+    sourceName = name
+    sourceDirectory = directory
   }
 
   /// The error of a removal whose condition does not hold.
@@ -31,7 +34,8 @@ extension NamespaceDecider {
     _ name: ByteBuffer, in directory: InodeNumber, for replacement: Replacement, _ caller: Caller
   ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
     guard let removed = try await entry(name, in: directory) else { throw refuse(.notFound) }
-    let (tree, source) = (replacement.replaced, replacement.source)
+    let tree = replacement.replaced
+    let source = replacement.source
     // The source of a copy may be in a snapshot.
     let named = try await read { queries throws(DatabaseError) in
       try await queries.lookUp(replacement.sourceName, in: replacement.sourceDirectory)

@@ -169,7 +169,8 @@ public struct RestorePlan: Sendable {
     {
       losses.append((step, .expired(expired)))
     }
-    let (deleted, entries) = (directories.flatMap(\.deleted), directories.flatMap(\.entries))
+    let deleted = directories.flatMap(\.deleted)
+    let entries = directories.flatMap(\.entries)
     var versions = Dictionary(grouping: deleted, by: \.name)
     var current = Dictionary(grouping: entries, by: \.name)
     for name in deleted.map(\.name) + entries.map(\.name) {

@@ -18,8 +18,12 @@ public struct FileSnapshot: Hashable, Sendable {
   public let offset: Int64
 
   public init(number: UInt64, name: String, schedule: String, created: Timestamp, offset: Int64) {
-    (self.number, slot, self.name) = (number, InodeNumber.slot(ofSnapshot: number), name)
-    (self.schedule, self.created, self.offset) = (schedule, created, offset)
+    self.number = number
+    slot = InodeNumber.slot(ofSnapshot: number)
+    self.name = name
+    self.schedule = schedule
+    self.created = created
+    self.offset = offset
   }
 
   init(_ row: inout SQLRow) throws(DatabaseError) {
@@ -244,7 +248,9 @@ extension NamespaceDecider {
         .quotaExceeded, "there may be \(NamespaceLimits.snapshotsMaximum) snapshots: delete one first")
     }
     var event = Varve_Files_V1_SnapshotCreated()
-    (event.number, event.name, event.schedule) = (number, name, schedule)
+    event.number = number
+    event.name = name
+    event.schedule = schedule
     return accepted(.snapshotCreated(event), key: EventKey.snapshots)
   }
 
@@ -254,7 +260,8 @@ extension NamespaceDecider {
     }
     guard let found else { throw .refused(.noSnapshot(name)) }
     var event = Varve_Files_V1_SnapshotDeleted()
-    (event.number, event.name) = (found.number, name)
+    event.number = found.number
+    event.name = name
     return accepted(.snapshotDeleted(event), key: EventKey.snapshots)
   }
 

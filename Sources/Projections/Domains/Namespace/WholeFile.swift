@@ -9,7 +9,10 @@ public struct WholeFile: Hashable, Sendable {
   public let rename: Rename
   public let access: FileAccess
 
-  public init(_ rename: Rename, _ access: FileAccess) { (self.rename, self.access) = (rename, access) }
+  public init(_ rename: Rename, _ access: FileAccess) {
+    self.rename = rename
+    self.access = access
+  }
 }
 
 /// The owner and permissions of a file.
@@ -20,7 +23,10 @@ public struct FileAccess: Hashable, Sendable {
   public let acl: AccessControlList?
 
   public init(user: UInt32, group: UInt32, mode: UInt32, acl: AccessControlList?) {
-    (self.user, self.group, self.mode, self.acl) = (user, group, mode, acl)
+    self.user = user
+    self.group = group
+    self.mode = mode
+    self.acl = acl
   }
 }
 
@@ -30,13 +36,15 @@ extension NamespaceDecider {
   func store(_ file: WholeFile, id: UUID, _ content: ContentChange) async throws(DecisionFailure)
     -> Decision<NamespaceDomain>
   {
-    let (names, access) = (file.rename, file.access)
+    let names = file.rename
+    let access = file.access
     let created = try await creation(
       of: NewInode(.file, mode: 0, fileID: id), names.name, in: names.directory, .root)
     let owned = try set(
       AttributeChange(mode: access.mode, user: access.user, group: access.group), of: created.attributes,
       .root)
-    var (attributes, content) = (owned.attributes, content)
+    var attributes = owned.attributes
+    var content = content
     content.inode = attributes.inode
     var extended = try await userAttributes(replacedBy: names, for: attributes.inode)
     // The file may have inherited an ACL from the staging directory.

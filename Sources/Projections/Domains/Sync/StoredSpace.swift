@@ -43,8 +43,17 @@ public struct StoredSpace: Hashable, Sendable {
 extension StoredSpace {
   /// A new personal space.
   init(newPersonal id: SpaceID, of client: String, at now: Int64, cursor: SpaceCursor, members: Int) {
-    (self.id, self.client, rootKey, self.cursor, created, renewedCursor) = (id, client, nil, cursor, now, 0)
-    (keyGeneration, minimumKeyGeneration, rewrapEpoch, self.members, homeServer) = (1, 1, nil, members, nil)
+    self.id = id
+    self.client = client
+    rootKey = nil
+    self.cursor = cursor
+    created = now
+    renewedCursor = 0
+    keyGeneration = 1
+    minimumKeyGeneration = 1
+    rewrapEpoch = nil
+    self.members = members
+    homeServer = nil
   }
 }
 
@@ -61,7 +70,10 @@ public struct StoredRecord: Hashable, Codable, Sendable {
   public var isDeleted: Bool { content == nil }
 
   public init(_ id: UUID, at cursor: SpaceCursor, _ content: ByteBuffer?, key: ByteBuffer?) {
-    (self.id, self.cursor, self.content, self.key) = (id, cursor, content, key)
+    self.id = id
+    self.cursor = cursor
+    self.content = content
+    self.key = key
   }
 }
 
@@ -82,8 +94,11 @@ public struct StoredMember: Hashable, Codable, Sendable {
     _ sequence: Int, at cursor: SpaceCursor, after previousHash: ByteBuffer?, _ entryHash: ByteBuffer,
     _ payload: ByteBuffer
   ) {
-    (self.sequence, self.cursor, self.previousHash) = (sequence, cursor, previousHash)
-    (self.entryHash, self.payload) = (entryHash, payload)
+    self.sequence = sequence
+    self.cursor = cursor
+    self.previousHash = previousHash
+    self.entryHash = entryHash
+    self.payload = payload
   }
 }
 
@@ -102,7 +117,11 @@ public struct StoredFile: Hashable, Codable, Sendable {
   public var isDeleted: Bool { key == nil }
 
   public init(_ id: UUID, of record: UUID, at cursor: SpaceCursor, size: Int, key: ByteBuffer?) {
-    (self.id, self.record, self.cursor, self.size, self.key) = (id, record, cursor, size, key)
+    self.id = id
+    self.record = record
+    self.cursor = cursor
+    self.size = size
+    self.key = key
   }
 }
 

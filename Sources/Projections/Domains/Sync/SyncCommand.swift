@@ -100,7 +100,10 @@ public struct RecordChange: Hashable, Codable, Sendable {
   public var key: WrappedKey?
 
   public init(_ id: UUID, expecting expected: SpaceCursor, _ content: ByteBuffer?, key: WrappedKey? = nil) {
-    (self.id, self.expected, self.content, self.key) = (id, expected, content, key)
+    self.id = id
+    self.expected = expected
+    self.content = content
+    self.key = key
   }
 }
 
@@ -114,7 +117,10 @@ public struct NewFile: Hashable, Codable, Sendable {
   public var key: WrappedKey
 
   public init(_ id: UUID, of record: UUID, size: Int, key: WrappedKey) {
-    (self.id, self.record, self.size, self.key) = (id, record, size, key)
+    self.id = id
+    self.record = record
+    self.size = size
+    self.key = key
   }
 }
 
@@ -123,7 +129,10 @@ public struct ReplacedKey: Hashable, Codable, Sendable {
   public var id: UUID
   public var key: WrappedKey
 
-  public init(_ id: UUID, _ key: WrappedKey) { (self.id, self.key) = (id, key) }
+  public init(_ id: UUID, _ key: WrappedKey) {
+    self.id = id
+    self.key = key
+  }
 }
 
 /// A new entry of a space's membership log.
@@ -136,7 +145,9 @@ public struct NewMember: Hashable, Codable, Sendable {
   public var payload: ByteBuffer
 
   public init(after expectedVersion: Int, _ previousHash: ByteBuffer?, _ payload: ByteBuffer) {
-    (self.expectedVersion, self.previousHash, self.payload) = (expectedVersion, previousHash, payload)
+    self.expectedVersion = expectedVersion
+    self.previousHash = previousHash
+    self.payload = payload
   }
 }
 
@@ -154,7 +165,8 @@ public struct RateLimitKey: Hashable, Codable, Sendable {
   static let windowMilliseconds: Int64 = 3_600_000
 
   public init(_ name: String, actionsPerHour: Int = SyncLimits.invitationsPerHourMaximum) {
-    (self.name, self.actionsPerHour) = (name, actionsPerHour)
+    self.name = name
+    self.actionsPerHour = actionsPerHour
   }
 }
 
@@ -169,7 +181,9 @@ public struct NewFederationKey: Hashable, Codable, Sendable {
   public var sealedPrivateKey: ByteBuffer
 
   public init(_ id: String, publicKey: FixedBytes<32>, sealedPrivateKey: ByteBuffer) {
-    (self.id, self.publicKey, self.sealedPrivateKey) = (id, publicKey, sealedPrivateKey)
+    self.id = id
+    self.publicKey = publicKey
+    self.sealedPrivateKey = sealedPrivateKey
   }
 }
 
@@ -188,7 +202,10 @@ public struct PeerUsage: Hashable, Codable, Sendable {
   static let windowMilliseconds: Int64 = 3_600_000
 
   public init(of domain: String, records: Int = 0, bytes: Int = 0, invitations: Int = 0) {
-    (self.domain, self.records, self.bytes, self.invitations) = (domain, records, bytes, invitations)
+    self.domain = domain
+    self.records = records
+    self.bytes = bytes
+    self.invitations = invitations
   }
 }
 
@@ -251,7 +268,10 @@ public struct ImportedInvitation: Hashable, Codable, Sendable {
   public var expires: Int64
 
   public init(_ id: UUID, in mailbox: String, _ payload: ByteBuffer, expires: Int64) {
-    (self.id, self.mailbox, self.payload, self.expires) = (id, mailbox, payload, expires)
+    self.id = id
+    self.mailbox = mailbox
+    self.payload = payload
+    self.expires = expires
   }
 }
 

@@ -31,7 +31,8 @@ extension SyncDecider {
       var events: [NewEvent] = []
       for token in tokens where try await !queries.isRevoked(anyOf: [token], in: id) {
         var event = Varve_Sync_V1_TokenRevoked()
-        (event.spaceID, event.tokenID) = (id.uuid.bytes, token.bytes)
+        event.spaceID = id.uuid.bytes
+        event.tokenID = token.bytes
         events.append(NewEvent(.tokenRevoked(event), about: EventKey.space(id)))
       }
       return .accepted(events, reply: Reply())
@@ -42,18 +43,21 @@ extension SyncDecider {
   private func created(_ id: SpaceID, _ client: String, _ rootKey: FixedBytes<33>?) -> NewEvent {
     guard let rootKey else {
       var event = Varve_Sync_V1_PersonalSpaceCreated()
-      (event.spaceID, event.clientID) = (id.uuid.bytes, client)
+      event.spaceID = id.uuid.bytes
+      event.clientID = client
       return NewEvent(.personalSpaceCreated(event), about: EventKey.space(id))
     }
     var event = Varve_Sync_V1_SpaceCreated()
-    (event.spaceID, event.clientID) = (id.uuid.bytes, client)
+    event.spaceID = id.uuid.bytes
+    event.clientID = client
     event.rootPublicKey.append(rootKey)
     return NewEvent(.spaceCreated(event), about: EventKey.space(id))
   }
 
   private func home(_ server: String, of id: SpaceID) -> NewEvent {
     var event = Varve_Sync_V1_HomeServerSet()
-    (event.spaceID, event.homeServer) = (id.uuid.bytes, server)
+    event.spaceID = id.uuid.bytes
+    event.homeServer = server
     return NewEvent(.homeServerSet(event), about: EventKey.space(id))
   }
 
@@ -62,7 +66,8 @@ extension SyncDecider {
     var events: [Varve_Sync_V1_RecordsPushed] = []
     for record in records {
       var pushed = Varve_Sync_V1_PushedRecord()
-      (pushed.recordID, pushed.wrappedKey) = (record.id.bytes, record.key ?? ByteBuffer())
+      pushed.recordID = record.id.bytes
+      pushed.wrappedKey = record.key ?? ByteBuffer()
       if let content = record.content { pushed.content = content }
       if events.last?.cursor != record.cursor.value { events.append(change(record.cursor, of: id)) }
       events[events.count - 1].records.append(pushed)
@@ -72,18 +77,20 @@ extension SyncDecider {
 
   private func change(_ cursor: SpaceCursor, of id: SpaceID) -> Varve_Sync_V1_RecordsPushed {
     var event = Varve_Sync_V1_RecordsPushed()
-    (event.spaceID, event.cursor) = (id.uuid.bytes, cursor.value)
+    event.spaceID = id.uuid.bytes
+    event.cursor = cursor.value
     return event
   }
 
   private func imported(_ members: [StoredMember], into id: SpaceID) -> [NewEvent] {
     members.map { member in
       var event = Varve_Sync_V1_MemberAppended()
-      (event.spaceID, event.cursor, event.sequence) = (
-        id.uuid.bytes, member.cursor.value, Int32(clamping: member.sequence)
-      )
+      event.spaceID = id.uuid.bytes
+      event.cursor = member.cursor.value
+      event.sequence = Int32(clamping: member.sequence)
       event.previousHash = member.previousHash ?? ByteBuffer()
-      (event.entryHash, event.payload) = (member.entryHash, member.payload)
+      event.entryHash = member.entryHash
+      event.payload = member.payload
       return NewEvent(.memberAppended(event), about: EventKey.space(id))
     }
   }
@@ -91,14 +98,18 @@ extension SyncDecider {
   /// A deleted file is recorded and deleted again, so that clients learn of the deletion.
   private func imported(_ file: StoredFile, into id: SpaceID) -> [NewEvent] {
     var event = Varve_Sync_V1_FileRecorded()
-    (event.spaceID, event.cursor) = (id.uuid.bytes, file.cursor.value)
-    (event.fileID, event.recordID, event.size) = (file.id.bytes, file.record.bytes, UInt64(file.size))
+    event.spaceID = id.uuid.bytes
+    event.cursor = file.cursor.value
+    event.fileID = file.id.bytes
+    event.recordID = file.record.bytes
+    event.size = UInt64(file.size)
     event.wrappedKey = file.key ?? ByteBuffer([UInt8](repeating: 0, count: SyncLimits.wrappedKeyBytes))
     let recorded = NewEvent(.fileRecorded(event), about: EventKey.space(id))
     if !file.isDeleted { return [recorded] }
     var deletion = change(file.cursor, of: id)
     var deleted = Varve_Sync_V1_DeletedFile()
-    (deleted.fileID, deleted.recordID) = (file.id.bytes, file.record.bytes)
+    deleted.fileID = file.id.bytes
+    deleted.recordID = file.record.bytes
     deletion.deletedFiles = [deleted]
     return [recorded, NewEvent(.pushed(deletion), about: EventKey.space(id))]
   }
@@ -107,12 +118,14 @@ extension SyncDecider {
     var events = [NewEvent(.pushed(change(state.cursor, of: id)), about: EventKey.space(id))]
     if state.keyGeneration > 1 {
       var began = Varve_Sync_V1_EpochBegan()
-      (began.spaceID, began.epoch) = (id.uuid.bytes, Int32(clamping: state.keyGeneration))
+      began.spaceID = id.uuid.bytes
+      began.epoch = Int32(clamping: state.keyGeneration)
       began.minKeyGeneration = Int32(clamping: state.minimumKeyGeneration)
       events.append(NewEvent(.epochBegan(began), about: EventKey.space(id)))
       if !state.isRewrapping {
         var completed = Varve_Sync_V1_EpochCompleted()
-        (completed.spaceID, completed.epoch) = (id.uuid.bytes, began.epoch)
+        completed.spaceID = id.uuid.bytes
+        completed.epoch = began.epoch
         events.append(NewEvent(.epochCompleted(completed), about: EventKey.space(id)))
       }
     }
@@ -123,8 +136,10 @@ extension SyncDecider {
   {
     if try await queries.hasInvitation(invitation.id, in: invitation.mailbox) { return unchanged() }
     var event = Varve_Sync_V1_InvitationCreated()
-    (event.invitationID, event.mailboxID) = (invitation.id.bytes, invitation.mailbox)
-    (event.payload, event.expiresMs) = (invitation.payload, invitation.expires)
+    event.invitationID = invitation.id.bytes
+    event.mailboxID = invitation.mailbox
+    event.payload = invitation.payload
+    event.expiresMs = invitation.expires
     return .accepted(
       [NewEvent(.invitationCreated(event), about: EventKey.mailbox(invitation.mailbox))], reply: Reply())
   }

@@ -88,7 +88,8 @@ extension SyncDecider {
       guard takeover.contains(context.now) else { return .refused(.beingPurged(file.id)) }
     }
     var event = Varve_Sync_V1_FilesAbandoned()
-    (event.spaceID, event.fileIds) = (space.id.uuid.bytes, [file.id.bytes])
+    event.spaceID = space.id.uuid.bytes
+    event.fileIds = [file.id.bytes]
     event.claimedUntilMs = context.now + PendingPurge.claimDuration
     return .accepted([NewEvent(.filesAbandoned(event), about: EventKey.space(space.id))], reply: Reply())
   }
@@ -123,7 +124,8 @@ extension SyncDecider {
     }
     if abandoned.isEmpty { return unchanged() }
     var event = Varve_Sync_V1_FilesAbandoned()
-    (event.spaceID, event.fileIds) = (id.uuid.bytes, abandoned.map(\.bytes))
+    event.spaceID = id.uuid.bytes
+    event.fileIds = abandoned.map(\.bytes)
     var reply = Reply()
     reply.count = UInt32(clamping: abandoned.count)
     return .accepted([NewEvent(.filesAbandoned(event), about: EventKey.space(id))], reply: reply)

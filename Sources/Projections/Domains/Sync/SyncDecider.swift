@@ -155,7 +155,8 @@ extension SyncDecider {
   /// millisecond since 1970. Unlike a fixed step, the time is also later than the cursors of a renewal that the log has lost.
   private func renewal(of space: StoredSpace, after cursor: Int64) -> NewEvent {
     var event = Varve_Sync_V1_CursorsRenewed()
-    (event.spaceID, event.cursor) = (space.id.uuid.bytes, max(cursor, context.lastLoss) + 1)
+    event.spaceID = space.id.uuid.bytes
+    event.cursor = max(cursor, context.lastLoss) + 1
     return NewEvent(.cursorsRenewed(event), about: EventKey.space(space.id))
   }
 }
@@ -216,9 +217,11 @@ extension SyncDecider {
   func count(
     _ usage: PeerUsage, within quota: PeerQuota?
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
-    var (start, total) = (context.now, PeerUsage(of: usage.domain))
+    var start = context.now
+    var total = PeerUsage(of: usage.domain)
     if let window = try await queries.usage(of: usage.domain, at: context.now) {
-      (start, total) = (window.start, window.usage)
+      start = window.start
+      total = window.usage
     }
     total.records = Self.sum(total.records, usage.records)
     total.bytes = Self.sum(total.bytes, usage.bytes)

@@ -26,7 +26,8 @@ public struct SyncDomain: Domain {
   /// - Parameter partitions: those of the topic, if it has to be created.
   public init(_ policy: SyncPolicy = SyncPolicy(), partitions: Int = 1) throws(LogError) {
     topic = try TopicName(Self.topicText)
-    (self.policy, self.partitions) = (policy, partitions)
+    self.policy = policy
+    self.partitions = partitions
   }
 
   /// Allows records for the largest push, which is a single event.

@@ -9,7 +9,10 @@ public struct PageLimit: Hashable, Sendable {
 
   public init() {}
 
-  public init(count: Int, bytes: Int) { (self.count, self.bytes) = (count, bytes) }
+  public init(count: Int, bytes: Int) {
+    self.count = count
+    self.bytes = bytes
+  }
 }
 
 /// A page of a space's entries, in order.
@@ -49,7 +52,8 @@ extension SyncQueries {
     let fileHeads = files.map { Head(position: EntryPosition($0.cursor, .file, $0.id), bytes: 0) }
     let heads = (records + members + fileHeads).sorted { $0.position < $1.position }
     // The page is cut by lengths, before long contents are read.
-    var (count, bytes) = (0, 0)
+    var count = 0
+    var bytes = 0
     while count < min(heads.count, limit.count), count == 0 || bytes + heads[count].bytes <= limit.bytes {
       bytes += heads[count].bytes
       count += 1
@@ -206,7 +210,8 @@ extension SyncQueries {
     _ body: (UUID, SpaceCursor, RawSpan?, RawSpan?) -> Void
   ) throws(DatabaseError) -> EntryPosition? {
     let bound = position.bound(.record)
-    var (count, bytes) = (0, 0)
+    var count = 0
+    var bytes = 0
     var next: EntryPosition?
     try tables.scan(
       """
@@ -273,7 +278,9 @@ public struct EntryPosition: Hashable, Sendable {
   let id: UUID
 
   init(_ cursor: SpaceCursor, _ kind: Kind, _ id: UUID = .zero) {
-    (self.cursor, self.kind, self.id) = (cursor, kind, id)
+    self.cursor = cursor
+    self.kind = kind
+    self.id = id
   }
 
   /// The position after all entries of a change.

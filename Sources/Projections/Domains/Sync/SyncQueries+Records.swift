@@ -153,7 +153,8 @@ extension SyncQueries {
       "SELECT length(payload) FROM members WHERE space_id = ?1 AND sequence > ?2 ORDER BY sequence LIMIT ?3",
       space.uuid, sequence, limit.count
     ) { row throws(DatabaseError) in try row.take() }
-    var (count, bytes) = (0, 0)
+    var count = 0
+    var bytes = 0
     while count < lengths.count, count == 0 || bytes + lengths[count] <= limit.bytes {
       bytes += lengths[count]
       count += 1

@@ -47,7 +47,8 @@ extension SyncDomain: PublishedProjection {
     ])
 
   public func changeRule(of view: Relation) -> ChangeRule<SyncEvent> {
-    let (isSpaces, isFiles) = (view.name == Self.spaces.name, view.name == Self.files.name)
+    let isSpaces = view.name == Self.spaces.name
+    let isFiles = view.name == Self.files.name
     var rule = ChangeRule<SyncEvent>(group: view.key) { event, _, tables throws(DatabaseError) in
       guard let space = event.changedSpace else { return [] }
       if isSpaces { return [[Self.text(space)]] }

@@ -228,7 +228,8 @@ extension TopologyDecider {
       return .refused(.unknownDisk(id, of: node))
     }
     if disk.state == .retired { return .refused(.diskRetired(id)) }
-    let (total, free) = (change.totalBytes ?? disk.totalBytes, change.freeBytes ?? disk.freeBytes)
+    let total = change.totalBytes ?? disk.totalBytes
+    let free = change.freeBytes ?? disk.freeBytes
     do {
       try DiskRule.checkFree(free, of: total)
     } catch {
@@ -238,7 +239,8 @@ extension TopologyDecider {
     if let newPath, let other = try await queries.disks(of: node).first(where: { $0.path == newPath }) {
       return .refused(.diskPathTaken(newPath, by: other.id))
     }
-    let (state, error) = (change.state ?? disk.state, change.error ?? disk.error)
+    let state = change.state ?? disk.state
+    let error = change.error ?? disk.error
     if total == disk.totalBytes && free == disk.freeBytes
       && state == disk.state && error == disk.error && newPath == nil
     {

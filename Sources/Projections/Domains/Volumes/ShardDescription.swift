@@ -25,9 +25,15 @@ public struct ShardDescription: Hashable, Sendable {
     dataShards: Int = 10, parityShards: Int = 4, cutAt: Int = 0, mounted: ShardNumbers = [],
     unmounted: ShardNumbers = []
   ) {
-    (self.id, self.collection, self.diskType, self.directory) = (id, collection, diskType, directory)
-    (self.dataShards, self.parityShards, self.cutAt) = (dataShards, parityShards, cutAt)
-    (self.mounted, self.unmounted) = (mounted, unmounted)
+    self.id = id
+    self.collection = collection
+    self.diskType = diskType
+    self.directory = directory
+    self.dataShards = dataShards
+    self.parityShards = parityShards
+    self.cutAt = cutAt
+    self.mounted = mounted
+    self.unmounted = unmounted
   }
 
   var all: ShardNumbers { mounted.union(unmounted) }

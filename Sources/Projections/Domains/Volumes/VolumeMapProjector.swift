@@ -63,7 +63,8 @@ private struct VolumeMapProjector {
     _ volume: Varve_Volumes_V1_Volume, _ condition: Varve_Volumes_V1_Condition, on server: String,
     from source: String = ""
   ) throws(DatabaseError) {
-    let (description, now) = (VolumeDescription(stored: volume), try VolumeCondition(stored: condition))
+    let description = VolumeDescription(stored: volume)
+    let now = try VolumeCondition(stored: condition)
     try tables.write(
       """
       INSERT INTO volumes (

@@ -99,7 +99,8 @@ extension VolumeMapQueries {
 extension MappedShards {
   fileprivate init(_ row: inout SQLRow) throws(DatabaseError) {
     server = try row.take()
-    let (id, directory): (VolumeNumber, String) = (try row.take(), try row.take())
+    let id: VolumeNumber = try row.take()
+    let directory: String = try row.take()
     description = ShardDescription(
       of: id, collection: try row.take(), diskType: try row.take(), directory: directory,
       dataShards: try row.take(), parityShards: try row.take(), cutAt: try row.take(),

@@ -11,7 +11,8 @@ struct VolumesDecider {
   let queries: VolumeMapQueries
 
   func forget(_ server: String) async throws(DatabaseError) -> Decision<VolumesDomain> {
-    let (volumes, shards) = (try await queries.volumes(of: server), try await queries.shards(of: server))
+    let volumes = try await queries.volumes(of: server)
+    let shards = try await queries.shards(of: server)
     if volumes.isEmpty && shards.isEmpty { return .refused(.unknownServer(server)) }
     var event = Varve_Volumes_V1_ServerForgotten()
     event.server = server
@@ -61,7 +62,10 @@ struct VolumesDecider {
       /// The tables compare bytes, so they can have two directories that are equal as strings.
       let directory: [UInt8]
 
-      init(_ shards: ShardDescription) { (id, directory) = (shards.id, Array(shards.directory.utf8)) }
+      init(_ shards: ShardDescription) {
+        id = shards.id
+        directory = Array(shards.directory.utf8)
+      }
     }
     var missing = Dictionary(uniqueKeysWithValues: known.map { (DirectoryKey($0), $0) })
     let server = report.server
@@ -71,11 +75,13 @@ struct VolumesDecider {
     }
     for before in missing.values {
       var empty = before
-      (empty.mounted, empty.unmounted) = ([], [])
+      empty.mounted = []
+      empty.unmounted = []
       differences.append(ShardDifference(server: server, before: before, now: ReportedShards(empty)))
     }
     return differences.sorted { left, right in
-      let (left, right) = (left.now.description, right.now.description)
+      let left = left.now.description
+      let right = right.now.description
       return (left.id, left.directory) < (right.id, right.directory)
     }
   }
@@ -83,11 +89,13 @@ struct VolumesDecider {
   private static func removal(_ volume: MappedVolume, hasFiles: Bool) -> VolumesEvent {
     if hasFiles {
       var event = Varve_Volumes_V1_VolumeUnmounted()
-      (event.server, event.volumeID) = (volume.server, volume.id.rawValue)
+      event.server = volume.server
+      event.volumeID = volume.id.rawValue
       return .unmounted(event)
     }
     var event = Varve_Volumes_V1_VolumeDeleted()
-    (event.server, event.volumeID) = (volume.server, volume.id.rawValue)
+    event.server = volume.server
+    event.volumeID = volume.id.rawValue
     return .deleted(event)
   }
 
@@ -114,18 +122,24 @@ struct VolumeDifference {
     var events: [VolumesEvent] = []
     if before.description != now.description {
       var event = Varve_Volumes_V1_VolumeConfigured()
-      (event.server, event.volume, event.condition) = (server, volume, condition)
+      event.server = server
+      event.volume = volume
+      event.condition = condition
       events.append(.configured(event))
     }
     if before.condition.vacuums != now.condition.vacuums {
       var event = Varve_Volumes_V1_VolumeVacuumed()
-      (event.server, event.volumeID, event.condition) = (server, now.id.rawValue, condition)
+      event.server = server
+      event.volumeID = now.id.rawValue
+      event.condition = condition
       events.append(.vacuumed(event))
     }
     if before.condition.seals != now.condition.seals { events.append(sealing) }
     if let faults = now.faults, faults != before.faults {
       var event = Varve_Volumes_V1_VolumeScrubbed()
-      (event.server, event.volumeID, event.condition) = (server, now.id.rawValue, condition)
+      event.server = server
+      event.volumeID = now.id.rawValue
+      event.condition = condition
       event.faults = UInt32(clamping: faults)
       events.append(.scrubbed(event))
     }
@@ -139,20 +153,28 @@ struct VolumeDifference {
     switch now.origin {
     case .found:
       var event = Varve_Volumes_V1_VolumeMounted()
-      (event.server, event.volume, event.condition) = (server, volume, condition)
+      event.server = server
+      event.volume = volume
+      event.condition = condition
       return .mounted(event)
     case .created:
       var event = Varve_Volumes_V1_VolumeCreated()
-      (event.server, event.volume, event.condition) = (server, volume, condition)
+      event.server = server
+      event.volume = volume
+      event.condition = condition
       return .created(event)
     case .received(let source):
       var event = Varve_Volumes_V1_VolumeReceived()
-      (event.server, event.volume, event.condition) = (server, volume, condition)
+      event.server = server
+      event.volume = volume
+      event.condition = condition
       event.source = source
       return .received(event)
     case .decoded:
       var event = Varve_Volumes_V1_VolumeDecoded()
-      (event.server, event.volume, event.condition) = (server, volume, condition)
+      event.server = server
+      event.volume = volume
+      event.condition = condition
       return .decoded(event)
     }
   }
@@ -160,11 +182,15 @@ struct VolumeDifference {
   private var sealing: VolumesEvent {
     if now.condition.seals.isEmpty {
       var event = Varve_Volumes_V1_VolumeUnsealed()
-      (event.server, event.volumeID, event.condition) = (server, now.id.rawValue, condition)
+      event.server = server
+      event.volumeID = now.id.rawValue
+      event.condition = condition
       return .unsealed(event)
     }
     var event = Varve_Volumes_V1_VolumeSealed()
-    (event.server, event.volumeID, event.condition) = (server, now.id.rawValue, condition)
+    event.server = server
+    event.volumeID = now.id.rawValue
+    event.condition = condition
     return .sealed(event)
   }
 }
@@ -180,7 +206,8 @@ struct ShardDifference {
   var events: [VolumesEvent] {
     let after = now.description
     if before == after || (before == nil && after.all.isEmpty) { return [] }
-    let (had, wereMounted) = (before?.all ?? [], before?.mounted ?? [])
+    let had = before?.all ?? []
+    let wereMounted = before?.mounted ?? []
     var events: [VolumesEvent] = []
     if !after.all.subtracting(had).isEmpty || before?.cutAt != after.cutAt, let arrival {
       events.append(arrival)
@@ -210,7 +237,8 @@ struct ShardDifference {
 
   private func event<Event: ShardEvent>() -> Event {
     var event = Event()
-    (event.server, event.shards) = (server, now.description.message)
+    event.server = server
+    event.shards = now.description.message
     return event
   }
 }

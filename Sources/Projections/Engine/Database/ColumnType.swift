@@ -78,7 +78,9 @@ public enum ColumnType: Hashable, Sendable, CustomStringConvertible {
     case .timestamptz where Self.times.contains(number):
       let time = (number - Self.times.lowerBound) % 86_400_000
       let (year, month, day) = Timestamp.civil(days: (number - time) / 86_400_000)
-      let (hour, minute, second) = (time / 3_600_000, time / 60_000 % 60, time / 1000 % 60)
+      let hour = time / 3_600_000
+      let minute = time / 60_000 % 60
+      let second = time / 1000 % 60
       let clock = "\(padded(hour)):\(padded(minute)):\(padded(second)).\(padded(time % 1000, 3))"
       return "\(padded(year, 4))-\(padded(month))-\(padded(day))T\(clock)Z"
     default: return String(number)

@@ -23,10 +23,12 @@ public struct RowEncoder: Sendable {
     try await tables.stream(table, after: lastKey, rows: pageRows) { row in
       if page.bytes.count >= Self.pageBytes { return }
       Self.append(row, to: &page.bytes)
-      (page.rows, page.last) = (page.rows + 1, row)
+      page.rows = page.rows + 1
+      page.last = row
     }
     if page.rows == 0 { return nil }
-    (lastKey, pageRows) = (table.orderValues(of: page.last), min(2 * page.rows, Self.pageRowsMaximum))
+    lastKey = table.orderValues(of: page.last)
+    pageRows = min(2 * page.rows, Self.pageRowsMaximum)
     return page.bytes
   }
 

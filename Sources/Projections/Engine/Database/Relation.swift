@@ -8,7 +8,10 @@ public struct Relation: Hashable, Sendable {
     public var summary: String
 
     public init(_ name: String, _ type: ColumnType, isNullable: Bool = false, summary: String = "") {
-      (self.name, self.type, self.isNullable, self.summary) = (name, type, isNullable, summary)
+      self.name = name
+      self.type = type
+      self.isNullable = isNullable
+      self.summary = summary
     }
   }
 
@@ -27,7 +30,11 @@ public struct Relation: Hashable, Sendable {
   public init(
     _ name: String, columns: [Column], key: [String], query: DialectSQL? = nil, summary: String = ""
   ) {
-    (self.name, self.columns, self.key, self.query, self.summary) = (name, columns, key, query, summary)
+    self.name = name
+    self.columns = columns
+    self.key = key
+    self.query = query
+    self.summary = summary
   }
 
   public func column(_ name: String) -> Column? { columns.first { $0.name == name } }
@@ -38,7 +45,10 @@ public struct DialectSQL: Hashable, Sendable {
   public var sqlite: String
   public var postgres: String
 
-  public init(sqlite: String, postgres: String) { (self.sqlite, self.postgres) = (sqlite, postgres) }
+  public init(sqlite: String, postgres: String) {
+    self.sqlite = sqlite
+    self.postgres = postgres
+  }
 }
 
 /// A user's statement that has been checked, with the tables and views that it may access.
@@ -52,7 +62,9 @@ public struct CheckedStatement: Hashable, Sendable {
     public var updatedColumns: Set<String>
 
     public init(_ kind: Kind, _ table: String, updatedColumns: Set<String> = []) {
-      (self.kind, self.table, self.updatedColumns) = (kind, table, updatedColumns)
+      self.kind = kind
+      self.table = table
+      self.updatedColumns = updatedColumns
     }
   }
 
@@ -73,9 +85,11 @@ public struct CheckedStatement: Hashable, Sendable {
     _ sql: DialectSQL, parameters: [Relation.Column] = [], columns: [Relation.Column] = [],
     reads: Set<String> = [], write: Write? = nil
   ) {
-    (self.sql, self.parameters, self.columns, self.reads, self.write) = (
-      sql, parameters, columns, reads, write
-    )
+    self.sql = sql
+    self.parameters = parameters
+    self.columns = columns
+    self.reads = reads
+    self.write = write
   }
 }
 
@@ -87,7 +101,9 @@ public struct RowChange: Hashable, Sendable {
   public var isDeletion: Bool
 
   public init(table: String, row: [SQLValue], isDeletion: Bool = false) {
-    (self.table, self.row, self.isDeletion) = (table, row, isDeletion)
+    self.table = table
+    self.row = row
+    self.isDeletion = isDeletion
   }
 }
 
@@ -100,6 +116,8 @@ public struct SourceError: Error, Hashable, Sendable {
   public var hint: String?
 
   public init(at offset: Int, _ message: String, hint: String? = nil) {
-    (self.offset, self.message, self.hint) = (offset, message, hint)
+    self.offset = offset
+    self.message = message
+    self.hint = hint
   }
 }

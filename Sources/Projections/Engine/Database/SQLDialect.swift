@@ -58,10 +58,12 @@ enum SQLDialect {
   /// Replaces the types `DECIMAL` and `DECIMAL(digits, scale)`, which SQLite's strict tables do not have.
   static func sqlite(_ sql: String) -> String {
     var output = ""
-    var (followsDecimal, isInParameters) = (false, false)
+    var followsDecimal = false
+    var isInParameters = false
     for token in SQLTokenizer(sql) {
       if isInParameters || followsDecimal && token.text == "(" {
-        (followsDecimal, isInParameters) = (false, token.text != ")")
+        followsDecimal = false
+        isInParameters = token.text != ")"
         continue
       }
       followsDecimal = token.text == "DECIMAL"

@@ -415,7 +415,10 @@ final class PostgresBackend: Sendable {
     readers = PostgresPool(readersOf: settings, on: loop)
   }
 
-  init(sharingReadersOf other: PostgresBackend) { (settings, readers) = (other.settings, other.readers) }
+  init(sharingReadersOf other: PostgresBackend) {
+    settings = other.settings
+    readers = other.readers
+  }
 
   func begin() async throws(DatabaseError) -> Tables {
     let connection = try await writingConnection()

@@ -118,9 +118,8 @@ public enum TableComparison {
         let keys = [ours.first, theirs.first].map { $0.map(table.orderValues) }
         let first = keys.compactMap { $0 }.min { $0.lexicographicallyPrecedes($1) { $0.precedes($1) } }
         guard let first else { return }
-        let (old, new) = (
-          keys[0] == first ? ours.popFirst() : nil, keys[1] == first ? theirs.popFirst() : nil
-        )
+        let old = keys[0] == first ? ours.popFirst() : nil
+        let new = keys[1] == first ? theirs.popFirst() : nil
         if old != new {
           report(TableDifference(table: table.name, columns: table.columns, left: old, right: new))
         }

@@ -112,7 +112,8 @@ struct PostgresViews {
   private let views: [View]
 
   init(_ relations: [Relation], in schema: String, readableBy role: String? = nil) {
-    (self.schema, self.role) = (schema, role)
+    self.schema = schema
+    self.role = role
     views = relations.compactMap { relation in
       guard var query = relation.query?.postgres else { return nil }
       if relation.hidesRows && !relation.key.isEmpty {

@@ -106,10 +106,12 @@ struct DecodingPlan {
     case .captured: input.encoding = .captured
     case .text, .bytes: input.encoding = .opaque
     case .protobuf(let name):
-      (input.encoding, input.message) = (.protobuf, add(name.flatMap(schemas.message)))
+      input.encoding = .protobuf
+      input.message = add(name.flatMap(schemas.message))
     }
     var byType = Dictionary(uniqueKeysWithValues: ignored.map { ($0, [Int]()) })
-    var (others, tombstones) = ([Int](), [Int]())
+    var others = [Int]()
+    var tombstones = [Int]()
     for (number, handler) in declared.enumerated()
     where handler.selector.topic ?? source.topic == source.topic {
       switch handler.selector.events {

@@ -100,7 +100,8 @@ public struct EventSample: Sendable {
       if !isTyped,
         let name = typeFields.first(where: { name in isMost(documents.count { $0[name]?.string != nil }) })
       {
-        (input.typeHeader, input.typeField) = (nil, EventPath(steps: [.member(name)]))
+        input.typeHeader = nil
+        input.typeField = EventPath(steps: [.member(name)])
       }
     } else if isMost(types.count { schemas.message($0) != nil }) {
       input.format = .protobuf(message: nil)
@@ -198,8 +199,12 @@ private struct Shape {
       // A path that the message does not have is one of its unknown fields.
       do { type = try message?.field(path, at: 0)?.type ?? type } catch { return nil }
       let stem = Self.name(for: path)
-      var (name, number) = (stem, 1)
-      while !names.insert(name).inserted { (name, number) = ("\(stem)_\(number + 1)", number + 1) }
+      var name = stem
+      var number = 1
+      while !names.insert(name).inserted {
+        name = "\(stem)_\(number + 1)"
+        number = number + 1
+      }
       return EventSample.Field(
         field: Signature.Field(path: path, type: type, name: name, isOptional: !isAlwaysPresent(path)),
         count: seen.events.count,
@@ -218,7 +223,8 @@ private struct Shape {
   /// `lines[*].sku` becomes `sku`.
   private static func name(for path: EventPath) -> String {
     let inner = EventPath(steps: Array(path.steps.dropFirst(path.repeatedSteps.count))).memberNames
-    var (text, previous): (String, Character) = ("", "_")
+    var text: String = ""
+    var previous: Character = "_"
     for character in (inner.isEmpty ? path.memberNames : inner).joined(separator: "_") {
       if character.isUppercase && previous.isLowercase { text += "_" }
       text += character.utf8.allSatisfy(DirectiveScanner.isWordByte) ? character.lowercased() : "_"

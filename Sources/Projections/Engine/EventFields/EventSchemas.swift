@@ -114,7 +114,9 @@ public struct EventMessage: Sendable {
       case (.repeated, .element), (.repeated, .eachElement): shape = .plain
       case (.repeated, _):
         throw SourceError(at: offset, "\(parent) is a repeated field", hint: "write \(parent)[*]")
-      case (.map(_, let value), .member), (.map(_, let value), .eachMember): (kind, shape) = (value, .plain)
+      case (.map(_, let value), .member), (.map(_, let value), .eachMember):
+        kind = value
+        shape = .plain
       case (.map, _): throw SourceError(at: offset, "\(parent) is a map", hint: "write \(parent).*")
       default:
         guard let message, Self.wellKnown[message.wellKnownName] == nil else {
@@ -129,7 +131,8 @@ public struct EventMessage: Sendable {
             at: offset, "\(message.fullName) has no field \(name)",
             hint: name.suggestion(among: message.fields.map(\.name)))
         }
-        (kind, shape) = (field.kind, field.shape)
+        kind = field.kind
+        shape = field.shape
       }
       switch kind {
       case .message(let index), .group(let index): message = types.messages[index]

@@ -101,7 +101,8 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
       throw SourceError(
         at: start, "typed by field needs the format json, or protobuf with the name of a message")
     }
-    (typeHeader, typeField) = (nil, path)
+    typeHeader = nil
+    typeField = path
   }
 
   public var isProtobuf: Bool { if case .protobuf = format { true } else { false } }
@@ -153,7 +154,8 @@ public struct EventSelector: Sendable, CustomStringConvertible {
           at: position, "no @from names the topic \(name)",
           hint: name.text.suggestion(among: inputs.map(\.topic.text)))
       }
-      (topic, inputs) = (name, [input])
+      topic = name
+      inputs = [input]
     } else {
       topic = nil
     }
@@ -185,7 +187,11 @@ public struct EventSelector: Sendable, CustomStringConvertible {
   init(wholeValueAs type: FieldType) {
     var signature = Signature()
     signature.fields = [Signature.Field(path: EventPath(), type: type, name: EventPath.Root.value.text)]
-    (events, topic, self.signature, builtInFields, digests) = (.others, nil, signature, [], [])
+    events = .others
+    topic = nil
+    self.signature = signature
+    builtInFields = []
+    digests = []
   }
 
   /// The parameters that the handler's statements may use.

@@ -161,12 +161,14 @@ public enum FieldType: Hashable, Sendable, CustomStringConvertible {
 
   /// Moves the decimal point without floating-point arithmetic. Halves are rounded away from zero.
   private static func scaled(_ number: JSONDecimal, by scale: Int, isRounded: Bool) -> Int64? {
-    var (magnitude, exponent) = (number.digits, number.exponent + scale)
+    var magnitude = number.digits
+    var exponent = number.exponent + scale
     // The digits that the parser has dropped must lie beyond the digit that decides the rounding.
     guard number.isExact || isRounded && exponent < 0 else { return nil }
     while exponent > 0 && magnitude != 0 {
       guard magnitude <= .max / 10 else { return nil }
-      (magnitude, exponent) = (magnitude * 10, exponent - 1)
+      magnitude = magnitude * 10
+      exponent = exponent - 1
     }
     while exponent < 0 && magnitude != 0 {
       let (quotient, digit) = magnitude.quotientAndRemainder(dividingBy: 10)
@@ -207,7 +209,9 @@ public enum FieldType: Hashable, Sendable, CustomStringConvertible {
   {
     buffer.clear()
     _ = buffer.withWritableBytes(minimum: json.count) { output in
-      var (count, isInString, isEscaped) = (0, false, false)
+      var count = 0
+      var isInString = false
+      var isEscaped = false
       for byte in json where isInString || byte > 0x20 {
         if byte == UInt8(ascii: "\""), !isEscaped { isInString.toggle() }
         isEscaped = byte == UInt8(ascii: "\\") && !isEscaped
@@ -270,7 +274,9 @@ public struct FieldError: Error, Hashable, Sendable, CustomStringConvertible {
   public var value: String?
 
   public init(_ kind: Kind, _ message: String, hint: String? = nil) {
-    (self.kind, self.message, self.hint) = (kind, message, hint)
+    self.kind = kind
+    self.message = message
+    self.hint = hint
   }
 
   public var description: String { message }

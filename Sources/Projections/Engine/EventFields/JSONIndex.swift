@@ -16,7 +16,11 @@ struct RawValue {
 
   static var missing: RawValue { RawValue(.missing, .empty) }
 
-  init(_ kind: Kind, _ bytes: UnsafeRawBufferPointer) { (self.kind, written, text) = (kind, bytes, bytes) }
+  init(_ kind: Kind, _ bytes: UnsafeRawBufferPointer) {
+    self.kind = kind
+    written = bytes
+    text = bytes
+  }
 
   var isAbsent: Bool { kind == .missing || kind == .null }
   var isContainer: Bool { kind == .array || kind == .object }

@@ -33,7 +33,8 @@ package final class OpenProjections: Sendable {
   package init(_ engine: ProjectionEngine, snapshots: SnapshotTransfer?, _ scope: FeatureScope) {
     self.engine = engine
     self.snapshots = snapshots
-    (features, component) = (scope.features, scope.health)
+    features = scope.features
+    component = scope.health
   }
 
   /// Opens a domain.

@@ -35,7 +35,8 @@ where Decider.Command: Codable, Decider.DomainError: Codable {
       if !forwarding.isLeading && lacksDatabase() { return nil }
       return try await proposal.provenance.bind { try await execute(proposal, in: service) }
     }
-    let (domain, count) = (service.domain, service.positions.count)
+    let domain = service.domain
+    let count = service.positions.count
     service.serveOnFollowers { command, id in
       let follower =
         isSpread ? forwarding.follower(leading: domain.partition(of: command, among: count)) : nil

@@ -59,7 +59,8 @@ package final class SnapshotTransfer: Sendable {
       let engine = served.withLock({ $0?.engine }),
       let snapshot = try await snapshot(for: request, in: engine)
     else { return }
-    let (path, pool) = (directory.file(of: snapshot), context.loops.pool)
+    let path = directory.file(of: snapshot)
+    let pool = context.loops.pool
     // The open file stays readable if newer snapshots replace it.
     let file = try await pool.perform { try LocalFileSystem().open(path, .read) }
     let total = try file.status().bytes
@@ -111,7 +112,8 @@ package final class SnapshotTransfer: Sendable {
     let status = network.replicator.status
     let others = status.leadership.roster.dataNodes.filter { $0.id != network.replicator.id }
     var request = Request()
-    (request.projection, request.version) = (name.text, Int32(version))
+    request.projection = name.text
+    request.version = Int32(version)
     var causes: [String] = []
     // The other followers are tried too, because the leader may be a new node itself.
     for node in others.filter({ $0.id == status.activeLeader })
@@ -154,7 +156,9 @@ package final class SnapshotTransfer: Sendable {
     guard var part = try await next() else { throw ReplicationError("it has none") }
     let pool = context.loops.pool
     let file = try await pool.perform { try LocalFileSystem().open(path, [.write, .create, .exclusive]) }
-    var (hash, received, nextReport) = (SHA256(), 0, stream.loop.now)
+    var hash = SHA256()
+    var received = 0
+    var nextReport = stream.loop.now
     while true {
       try await pool.perform { [data = part.data, received] in try file.write(data, at: received) }
       hash.update(part.data)

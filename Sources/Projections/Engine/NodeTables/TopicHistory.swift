@@ -33,7 +33,9 @@ package final class TopicHistory: Sendable {
     projections: @escaping @Sendable () throws -> [any Projection],
     prepare: @escaping Preparation
   ) {
-    (self.topic, self.trims, self.scope) = (topic, trims, scope)
+    self.topic = topic
+    self.trims = trims
+    self.scope = scope
     self.projections = projections
     self.prepare = prepare
   }

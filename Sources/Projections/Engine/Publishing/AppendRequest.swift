@@ -14,7 +14,10 @@ public struct AppendRequest: Codable, Sendable {
     public var value: ByteBuffer?
 
     public init(key: ByteBuffer, version: Int64? = nil, type: String? = nil, value: ByteBuffer?) {
-      (self.key, self.version, self.type, self.value) = (key, version, type, value)
+      self.key = key
+      self.version = version
+      self.type = type
+      self.value = value
     }
   }
 
@@ -50,9 +53,11 @@ public struct AppendRequest: Codable, Sendable {
     public init(
       _ code: Code, _ message: String, event: Int? = nil, version: Int64? = nil, constraint: String? = nil
     ) {
-      (self.code, self.message, self.event, self.version, self.constraint) = (
-        code, message, event, version, constraint
-      )
+      self.code = code
+      self.message = message
+      self.event = event
+      self.version = version
+      self.constraint = constraint
     }
   }
 
@@ -66,6 +71,8 @@ public struct AppendRequest: Codable, Sendable {
   public var idempotencyKey: String?
 
   public init(_ events: [Event], to topic: String, of projection: String) {
-    (self.events, self.topic, self.projection) = (events, topic, projection)
+    self.events = events
+    self.topic = topic
+    self.projection = projection
   }
 }

@@ -49,7 +49,8 @@ public struct ChangeTopic: Sendable {
     let topic = try await log.topic(Self.name(of: relation.name, in: projection), creating: settings)
     self.relation = relation
     partition = try log.partition(PartitionID(topic.name, 0))
-    (keyColumns, filterColumns) = (relation.indexes(of: relation.key), relation.indexes(of: filters))
+    keyColumns = relation.indexes(of: relation.key)
+    filterColumns = relation.indexes(of: filters)
     guard let known = topic.settings.changeSources, topic.partitions.count == 1,
       topic.settings.cleanup == .compact,
       try await lastRecord().map({ PublishedChange($0) != nil }) ?? true
@@ -62,8 +63,10 @@ public struct ChangeTopic: Sendable {
 
   /// Opens the topic only to encode rows in the format of its records.
   public init(of relation: Relation, in partition: Partition) {
-    (self.relation, self.partition) = (relation, partition)
-    (keyColumns, filterColumns) = (relation.indexes(of: relation.key), [])
+    self.relation = relation
+    self.partition = partition
+    keyColumns = relation.indexes(of: relation.key)
+    filterColumns = []
   }
 
   // MARK: Records
@@ -96,14 +99,16 @@ public struct ChangeTopic: Sendable {
   /// Appends records durably. They may take several batches, so a crash or an error can leave only a prefix
   /// of the records.
   public func append(_ records: [Record]) async throws(LogError) {
-    var (start, bytes) = (0, 0)
+    var start = 0
+    var bytes = 0
     for (index, record) in records.enumerated() {
       let size = record.headers.reduce(record.contentBytes) {
         $0 + $1.key.utf8.count + ($1.value?.count ?? 0)
       }
       if index > start && bytes + size > Self.batchBytes {
         try await partition.append(Array(records[start..<index]))
-        (start, bytes) = (index, 0)
+        start = index
+        bytes = 0
       }
       bytes += size
     }
@@ -205,8 +210,11 @@ public struct PublishedChange: Hashable, Sendable {
     guard let key = record.key, let at = text(ChangeHeader.position),
       let generation = text(ChangeHeader.generation).flatMap({ Int($0) })
     else { return nil }
-    (self.key, self.at, self.generation) = (key, at, generation)
-    (row, filter) = (record.value, header(ChangeHeader.filter))
+    self.key = key
+    self.at = at
+    self.generation = generation
+    row = record.value
+    filter = header(ChangeHeader.filter)
     commit = text(ChangeHeader.commit)?.split(separator: ",").compactMap { ConsistencyToken(String($0)) }
   }
 }

@@ -24,7 +24,10 @@ public final class CompiledRegistry: TableRegistry {
     _ engine: ProjectionEngine, changes: [ViewPublisher], on loop: EventLoop,
     projections: @escaping @Sendable () throws -> [any Projection]
   ) {
-    (self.engine, self.changes, self.loop, self.projections) = (engine, changes, loop, projections)
+    self.engine = engine
+    self.changes = changes
+    self.loop = loop
+    self.projections = projections
   }
 
   public var all: [any PublishedTables] { entries.withLock { $0 }.values.sorted { $0.name < $1.name } }
@@ -91,10 +94,13 @@ private final class CompiledTables: PublishedTables {
     engine: ProjectionEngine,
     pool: BlockingPool, projections: @escaping @Sendable () throws -> [any Projection]
   ) throws {
-    (name, topics) = (projection.name, [projection.topic])
-    (self.projection, self.reader, self.engine, self.pool, self.projections) = (
-      projection, reader, engine, pool, projections
-    )
+    name = projection.name
+    topics = [projection.topic]
+    self.projection = projection
+    self.reader = reader
+    self.engine = engine
+    self.pool = pool
+    self.projections = projections
     self.changes = changes.filter { $0.name.projection == projection.name }
     queries = try projection.queries.map { query in
       let fields = query.statement.parameters.map { "\($0.name) \($0.type)" }.joined(separator: ", ")

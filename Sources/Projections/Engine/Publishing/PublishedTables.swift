@@ -59,7 +59,10 @@ public struct BuiltMoment: Sendable {
   package init(
     file: String, _ schema: PublishedSchema, _ version: TablesVersion, overtaken: Set<PartitionID>?
   ) {
-    (self.file, self.schema, self.version, self.overtaken) = (file, schema, version, overtaken)
+    self.file = file
+    self.schema = schema
+    self.version = version
+    self.overtaken = overtaken
   }
 
   package var positions: Positions {
@@ -125,7 +128,9 @@ public struct PublishedSchema: Sendable {
     public var statement: CheckedStatement
 
     public init(_ name: String, _ signature: Signature, _ statement: CheckedStatement) {
-      (self.name, self.signature, self.statement) = (name, signature, statement)
+      self.name = name
+      self.signature = signature
+      self.statement = statement
     }
   }
 
@@ -140,7 +145,9 @@ public struct PublishedSchema: Sendable {
   public var callersFrom: Int64 = 0
 
   public init(_ relations: [Relation], queries: [Query] = [], changes: [String: [String]] = [:]) {
-    (self.relations, self.queries, self.changes) = (relations, queries, changes)
+    self.relations = relations
+    self.queries = queries
+    self.changes = changes
   }
 }
 
@@ -151,7 +158,8 @@ public struct TablesVersion: Hashable, Sendable {
   public var positions: [ConsistencyToken]
 
   public init(build: String, positions: [ConsistencyToken]) {
-    (self.build, self.positions) = (build, positions)
+    self.build = build
+    self.positions = positions
   }
 }
 

@@ -87,11 +87,14 @@ public final class TableDiff: Sendable {
   /// Compares a row that the table has.
   func add(_ row: [SQLValue]) throws(DatabaseError) {
     if Task.isCancelled { throw .cancelled }
-    let (key, value, filter) = (topic.key(of: row).sqlValue, topic.value(of: row), topic.filter(of: row))
+    let key = topic.key(of: row).sqlValue
+    let value = topic.value(of: row)
+    let filter = topic.filter(of: row)
     let digest = Self.digest(of: value)
     var isChanged = true
     if var old = try database.run("SELECT filter, digest FROM published WHERE key = ?1", key) {
-      let (oldFilter, oldDigest): (ByteBuffer?, ByteBuffer) = (try old.take(), try old.take())
+      let oldFilter: ByteBuffer? = try old.take()
+      let oldDigest: ByteBuffer = try old.take()
       isChanged = oldFilter != filter || oldDigest != digest
       // Publish a tombstone under the old filter. Otherwise readers that select the old values would not see
       // the new row, and would keep the old row.
@@ -110,10 +113,8 @@ public final class TableDiff: Sendable {
   /// True if a column that both filters have differs.
   private static func conflicts(_ old: ByteBuffer, _ new: ByteBuffer) throws(DatabaseError) -> Bool {
     do {
-      let (old, new) = (
-        try JSONValue(rows: old),
-        try JSONValue(rows: new)
-      )
+      let old = try JSONValue(rows: old)
+      let new = try JSONValue(rows: new)
       return (old.object?.members ?? []).contains { member in
         new[member.key].map { !$0.text().utf8.elementsEqual(member.value.text().utf8) } ?? false
       }
@@ -147,7 +148,8 @@ public final class TableDiff: Sendable {
   @discardableResult
   public func publish(_ origin: ChangeOrigin, endingWith headers: [RecordHeader] = []) async throws -> Int {
     var records: [Record] = []
-    var (count, bytes) = (0, 0)
+    var count = 0
+    var bytes = 0
     // Deletions come first, because a reader may take an old key such as 1.0 and a new key such as 1.00 for
     // the same key.
     try database.run("UPDATE pending SET rowid = rowid - (1 << 62) WHERE value IS NULL")
@@ -159,11 +161,13 @@ public final class TableDiff: Sendable {
       if bytes >= ChangeTopic.batchBytes {
         try Task.checkCancellation()
         try await topic.append(records)
-        (records, bytes) = ([], 0)
+        records = []
+        bytes = 0
       }
       let record = origin.record(key: try row.take(), row: try row.take(), filter: try row.take())
       records.append(record)
-      (count, bytes) = (count + 1, bytes + record.contentBytes)
+      count = count + 1
+      bytes = bytes + record.contentBytes
     }
     // Streams wait for the end of a commit that a crash has interrupted, and only a record can mark that end.
     if count == 0, currentRound == .integer(1),

@@ -16,7 +16,9 @@ public struct ViewName: Hashable, Sendable, CustomStringConvertible {
     guard parts.count == 2, !parts[1].isEmpty, let projection = ProjectionName(parts[0]),
       let topic = try? ChangeTopic.name(of: parts[1], in: projection)
     else { return nil }
-    (self.projection, view, self.topic) = (projection, parts[1], topic)
+    self.projection = projection
+    view = parts[1]
+    self.topic = topic
   }
 
   public var description: String { "\(projection).\(view)" }
@@ -50,7 +52,11 @@ public final class ViewPublisher: Sendable {
   public init(
     _ name: ViewName, in engine: ProjectionEngine, log: EventLog, time: any TimeSource, logger: Logger
   ) {
-    (self.name, self.engine, self.log, self.time, self.logger) = (name, engine, log, time, logger)
+    self.name = name
+    self.engine = engine
+    self.log = log
+    self.time = time
+    self.logger = logger
   }
 
   /// The reason why changes are not published at present.
@@ -171,7 +177,8 @@ public final class ViewPublisher: Sendable {
     from starts: [ConsistencyToken], to ends: [ConsistencyToken], _ rule: ChangeRule<Event>,
     _ reader: ViewReader, _ tables: TableReader
   ) async throws -> [[SQLValue]]? {
-    var (groups, known): ([[SQLValue]], Set<[SQLValue]>) = ([], [])
+    var groups: [[SQLValue]] = []
+    var known: Set<[SQLValue]> = []
     for (start, end) in zip(starts, ends) {
       let isComplete = try await reader.readEvents(start.next..<end.next, of: end.partition) {
         (event: Event, position) in

@@ -47,12 +47,14 @@ extension FileService {
   func recallLeases(for command: NamespaceCommand, by client: UUID?) async throws(FileOperationError)
     -> [LeaseTable.Lease]
   {
-    var (uses, removed) = ([(LeaseTable.Use, InodeNumber)](), [(ByteBuffer, InodeNumber)]())
+    var uses = [(LeaseTable.Use, InodeNumber)]()
+    var removed = [(ByteBuffer, InodeNumber)]()
     switch command {
     case .create, .link, .restore, .storeFile: uses = [(.addName, command.subject)]
     case .unlink: uses = [(.visit, command.subject)]
     case .removeDirectory(let name, let directory, _), .removeReplaced(let name, let directory, _, _):
-      (uses, removed) = ([(.visit, directory)], [(name, directory)])
+      uses = [(.visit, directory)]
+      removed = [(name, directory)]
     case .rename(let rename, _):
       uses = [(.visit, rename.directory), (.addName, rename.newDirectory)]
       removed = [(rename.name, rename.directory), (rename.newName, rename.newDirectory)]
@@ -131,7 +133,8 @@ extension LocalFileOperations: LeaseGranting {
   public func lease(_ directory: InodeNumber, serial: UInt64, block: UInt64, as caller: Caller)
     async throws(FileOperationError) -> DirectoryLease?
   {
-    let (leases, time) = (service.leases, service.time)
+    let leases = service.leases
+    let time = service.time
     guard leases.table.withLock({ $0.mayGrant(directory, to: id, at: time.monotonic) }),
       try await leasable(directory, as: caller) != nil
     else { return nil }
@@ -178,7 +181,8 @@ extension LocalFileOperations: LeaseGranting {
 
   public func keepLeases(_ kept: [UInt64], through last: UInt64) async throws(FileOperationError) -> [UInt64]
   {
-    let (leases, holder) = (service.leases, holder)
+    let leases = service.leases
+    let holder = holder
     leases.table.withLock { $0.keep(Set(kept), through: last, of: holder) }
     leases.wake()
     // A mount must not give its leases back to a former leader, since the next leader would wait for the mount.
@@ -215,11 +219,13 @@ extension LocalFileOperations: LeaseGranting {
     guard content.count <= DirectoryLease.contentBytesMaximum, held.change.size == nil,
       (held.node.mode | held.node.maskedBits | (held.change.mode ?? 0)) & 0o6000 == 0
     else { throw FileOperationError(.invalid, "a new file is small, and has no privileges") }
-    let (key, mode) = (UUID(high: 0, low: held.inode.rawValue), mode.subtracting([.truncate, .exclusive]))
+    let key = UUID(high: 0, low: held.inode.rawValue)
+    let mode = mode.subtracting([.truncate, .exclusive])
     await service.runningRequests.lock(key)
     defer { service.runningRequests.unlock(key) }
     // Each attempt has its own ID, so that the chunks of a failed attempt can be removed.
-    var (named, random) = (held, SystemRandomNumberGenerator())
+    var named = held
+    var random = SystemRandomNumberGenerator()
     let now = service.clock.now()
     named.node.fileID = UUID(version7: now.milliseconds, random: (random.next(), random.next()))
     let new = named
@@ -291,7 +297,8 @@ extension FileService {
       folder: folder(of: StoredInode(planned)),
       isNew: true)
     file.state.withLock {
-      ($0.policyChanges, $0.buffer.request.creation) = (policyChanges, new)
+      $0.policyChanges = policyChanges
+      $0.buffer.request.creation = new
     }
     await openFiles.beginRecording(file)
     let known = openFiles.addHandle(of: file.inode) { _ in file }

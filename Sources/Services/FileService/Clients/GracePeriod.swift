@@ -18,7 +18,10 @@ struct LockHolders {
   /// The clients from before the restart that have not reclaimed their locks yet.
   private(set) var awaited: Set<UUID>
 
-  init(recorded: Set<UUID> = []) { (self.recorded, awaited) = (recorded, recorded) }
+  init(recorded: Set<UUID> = []) {
+    self.recorded = recorded
+    awaited = recorded
+  }
 
   /// - Parameter reclaimer: the client that had the lock before the restart; nil for a new lock.
   func admission(reclaimer: UUID?) -> Admission {

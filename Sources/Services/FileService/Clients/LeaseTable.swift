@@ -17,7 +17,8 @@ struct LeaseTable {
     let isRemote: Bool
 
     init(_ id: UUID, isRemote: Bool) {
-      (number, self.isRemote) = (id.high & ~0xf000 | UInt64(Self.version) << 12, isRemote)
+      number = id.high & ~0xf000 | UInt64(Self.version) << 12
+      self.isRemote = isRemote
     }
   }
 
@@ -126,7 +127,8 @@ struct LeaseTable {
     -> [Lease]
   {
     if inode == .root { return [] }
-    var (lease, earlier) = (lease(of: inode, at: now), inherited.filter { now < $0.end })
+    var lease = lease(of: inode, at: now)
+    var earlier = inherited.filter { now < $0.end }
     if case .store(let file) = use {
       if let holder = lease?.holder, hasReserved(file, for: holder) { lease = nil }
       earlier = []

@@ -72,7 +72,8 @@ extension LocalFileOperations: WebDAVOperations {
   public func store(_ bytes: ByteBuffer, as file: WholeFile, like model: InodeNumber)
     async throws(FileOperationError) -> FileAttributes
   {
-    let (reply, names) = (try await service.store(bytes, as: file, like: model, by: id), file.rename)
+    let reply = try await service.store(bytes, as: file, like: model, by: id)
+    let names = file.rename
     publish(reply)
     publish(.name(names.newName, in: names.newDirectory), .inode(names.directory), .inode(names.newDirectory))
     if !service.chunks.isInCluster { try await JournaledContent(service).syncByCheckpoint() }
@@ -146,7 +147,8 @@ extension NamespaceQueries {
     if inode == .root { return [[]] }
     var paths: [PathLock.Path] = []
     for link in try await names(of: inode) {
-      var (reversed, directory) = ([link.name], link.directory)
+      var reversed = [link.name]
+      var directory = link.directory
       while let parent = try await name(of: directory) {
         reversed.append(parent.name)
         directory = parent.directory

@@ -464,7 +464,8 @@ public final class LocalFileOperations: FileOperations {
   public func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
     async throws(FileOperationError) -> Int
   {
-    let (original, found) = (try await beginReading(source), try writable(handle))
+    let original = try await beginReading(source)
+    let found = try writable(handle)
     guard original.attributes.size >= FileSharing.bytesMinimum, count > 0,
       offset < original.attributes.size, !found.mode.contains(.append)
     else { return 0 }
@@ -705,9 +706,8 @@ extension LocalFileOperations {
       let owner = AttributeChange(user: original.user, group: original.group)
       copy = try await service.change(.setAttributes(owner, inode, .root), by: id)
     }
-    let (wanted, present) = (
-      try await extendedAttributes(of: original), try await extendedAttributes(of: copy)
-    )
+    let wanted = try await extendedAttributes(of: original)
+    let present = try await extendedAttributes(of: copy)
     for name in present.keys where wanted[name] == nil {
       copy = try await service.change(.removeExtendedAttribute(name: name, inode, .root), by: id)
     }

@@ -42,7 +42,8 @@ final class LockTable: Sendable {
     /// Linux, deadlocks are detected only for locks of fcntl(2).
     func wouldDeadlock(_ lock: RangeLock, of inode: InodeNumber) -> Bool {
       if lock.owner.isWholeFile { return false }
-      var (seen, owners) = (Set<LockOwner>(), files[inode]?.locks.conflicts(with: lock).map(\.owner) ?? [])
+      var seen = Set<LockOwner>()
+      var owners = files[inode]?.locks.conflicts(with: lock).map(\.owner) ?? []
       while let owner = owners.popLast() {
         if owner == lock.owner { return true }
         guard seen.insert(owner).inserted else { continue }

@@ -34,7 +34,8 @@ extension FileAdministrator {
 
   public func isDurable(_ mark: LogMark) async throws(FileOperationError) -> Bool {
     // Each start ends with a sync, so the events that were in the log at the start are durable.
-    let (check, start) = (MarkCheck(mark: mark), service.runStart.withLock { $0.startOffset })
+    let check = MarkCheck(mark: mark)
+    let start = service.runStart.withLock { $0.startOffset }
     guard mark.end < start, let partition = service.namespace.positions.first?.partition else { return false }
     do {
       // If the events have been deleted, their durability cannot be proved.

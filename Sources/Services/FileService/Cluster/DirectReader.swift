@@ -25,9 +25,11 @@ extension LocalFileOperations {
     if offset >= size || count <= 0 { return [] }
     let end = offset + min(UInt64(count), size - offset)
     let routes = service.chunks.routes
-    var (position, parts) = (offset, [ReadPart]())
+    var position = offset
+    var parts = [ReadPart]()
     while position < end {
-      let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
+      let index = position / stripeBytes
+      let start = Int(position % stripeBytes)
       let length = Int(min(end - position, stripeBytes - UInt64(start)))
       if let stripe = try await service.stripe(index, with: start..<start + length, of: file),
         !service.chunks.isDeferred(file.location(of: stripe)),

@@ -165,7 +165,8 @@ extension FileAdministrator {
     await service.writeBackAll()
     await service.chunks.checkDisks()
     let own = service.chunks.disks.filter { $0.node == node }
-    let (numbers, isPresent) = (Set<DiskNumber?>(own.map(\.number)), own.contains { $0.state == .online })
+    let numbers = Set<DiskNumber?>(own.map(\.number))
+    let isPresent = own.contains { $0.state == .online }
     if let known = try await knownDependence(on: node, isPresent: isPresent) { return known }
     if RedundancyMonitor(service).groups.allSatisfy({ numbers.isDisjoint(with: $0.layout.disks) }) {
       return nil
@@ -187,13 +188,15 @@ extension FileAdministrator {
   {
     let monitor = RedundancyMonitor(service)
     try await monitor.refresh(isExact: true)
-    let (rules, groups) = (monitor.rules, monitor.intactGroups)
+    let rules = monitor.rules
+    let groups = monitor.intactGroups
     func count(spareChunks: Int) -> Int {
       groups.reduce(0) {
         $0 + (rules.depends($1.layout, on: node, spareChunks: spareChunks) ? $1.stripes : 0)
       }
     }
-    let (lost, exposed) = (count(spareChunks: 0), isPresent ? count(spareChunks: 1) : 0)
+    let lost = count(spareChunks: 0)
+    let exposed = isPresent ? count(spareChunks: 1) : 0
     return lost > 0 ? .lost(lost) : exposed > 0 ? .exposed(exposed) : nil
   }
 }
@@ -214,7 +217,8 @@ struct NodeRedundancy: Sendable {
     if rules.hasLabels { spareDomains = groups.map { rules.spareDomains(of: $0.layout) }.min() }
     for group in groups {
       let spare = rules.spareNodes(of: group.layout)
-      (stripes, spareNodes) = (stripes + group.stripes, min(spareNodes, spare))
+      stripes = stripes + group.stripes
+      spareNodes = min(spareNodes, spare)
       if spare == 0 { exposedStripes += group.stripes }
       if rules.isOnDrainingNode(group.layout) { drainingStripes += group.stripes }
     }

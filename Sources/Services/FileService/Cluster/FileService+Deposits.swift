@@ -80,7 +80,8 @@ extension FileService {
         }
       }
     }
-    let (kept, now) = (stripes.prefix { $0 != nil }.compactMap(\.self), clock.now())
+    let kept = stripes.prefix { $0 != nil }.compactMap(\.self)
+    let now = clock.now()
     file.withBuffer { for stripe in kept { $0.append(FileStripe(stripe), time: now) } }
     garbage.add(stripes.dropFirst(kept.count).compactMap(\.self))
     counters.writtenBytes.add(kept.count * stripeBytes, ordering: .relaxed)
@@ -90,7 +91,9 @@ extension FileService {
   private func newStripes(_ count: Int, of file: OpenFile, at offset: UInt64) async throws(FileOperationError)
     -> [NewStripe]
   {
-    let (sharesStripes, attributes, coding) = (try await isCopy(file), file.attributes, file.coding)
+    let sharesStripes = try await isCopy(file)
+    let attributes = file.attributes
+    let coding = file.coding
     let bytes = UInt64(coding.stripeBytes)
     return (0..<UInt64(count)).map { number in
       let start = offset + number * bytes

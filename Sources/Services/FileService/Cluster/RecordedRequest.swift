@@ -30,7 +30,9 @@ extension FileService {
     to file: OpenFile, setting change: AttributeChange = AttributeChange(), as caller: Caller = .root
   ) async throws(FileOperationError) {
     file.withBuffer {
-      ($0.request.key, $0.request.attributes, $0.request.caller) = (RecordedRequest.takeKey(), change, caller)
+      $0.request.key = RecordedRequest.takeKey()
+      $0.request.attributes = change
+      $0.request.caller = caller
     }
     defer { file.withBuffer { $0.request = ContentChange.Request() } }
     try await commitLocked(file)

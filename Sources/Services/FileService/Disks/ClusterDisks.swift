@@ -70,8 +70,13 @@ public final class ClusterDisks: Sendable {
     chunks: ChunkStore, logger: Logger, membership: @escaping MembershipSource
   ) async throws {
     guard let id = try await cluster.clusterID() else { throw TopologyError.noCluster }
-    (clusterID, self.cluster, self.namespace, self.chunks) = (id, cluster, namespace, chunks)
-    (node, self.logger, self.membership) = (leader, logger, membership)
+    clusterID = id
+    self.cluster = cluster
+    self.namespace = namespace
+    self.chunks = chunks
+    node = leader
+    self.logger = logger
+    self.membership = membership
   }
 
   /// The name by which commands, messages and the chunk store know a disk.
@@ -152,7 +157,8 @@ public final class ClusterDisks: Sendable {
   func addConfiguredDisks(untilRefusal: Bool, usesCache: Bool = false) async throws(FileOperationError)
     -> [String: FileOperationError]
   {
-    var (snapshot, refused) = (try await read(usesCache: usesCache), [String: FileOperationError]())
+    var snapshot = try await read(usesCache: usesCache)
+    var refused = [String: FileOperationError]()
     for (node, holder) in snapshot.membership.holders {
       await record(
         holder.configured.reduce(into: [:]) { $0[$1.name] = $1.path }, of: snapshot.inUse(on: node))
@@ -198,7 +204,8 @@ public final class ClusterDisks: Sendable {
     for (node, holder) in snapshot.membership.holders { await holder.assign(snapshot.assignment(of: node)) }
     var held: [DiskNumber: HeldDisk] = [:]
     for disk in snapshot.lineage.disks where isInStore(disk) {
-      let (number, settings) = (try await number(of: disk, in: snapshot.lineage), snapshot.settings(of: disk))
+      let number = try await number(of: disk, in: snapshot.lineage)
+      let settings = snapshot.settings(of: disk)
       guard let node = snapshot.nodes[disk.node], held[number]?.holder == nil else { continue }
       var configuration = DiskConfiguration(
         number: number, id: name(of: disk.name, on: node), path: FilePath(settings.path),
@@ -239,7 +246,8 @@ public final class ClusterDisks: Sendable {
     let current = chunks.disks
     for (name, known) in try await disksByName(usesCache: usesCache) {
       guard let disk = current.first(where: { $0.id == name }) else { continue }
-      let (total, free) = (Int(clamping: disk.totalBytes), Int(clamping: disk.availableBytes))
+      let total = Int(clamping: disk.totalBytes)
+      let free = Int(clamping: disk.availableBytes)
       let state: Topology.DiskState =
         disk.state == .online ? .online : disk.state == .offline ? .offline : .suspect
       if state == known.state && total == known.totalBytes && abs(free - known.freeBytes) <= total / 100 {

@@ -58,7 +58,9 @@ extension HolderClient: DiskHolder {
 extension ChunkResponse.Disk {
   fileprivate init(_ disk: NewDisk) {
     self.init()
-    (name, path, minFreeBytes) = (disk.name, disk.path, UInt64(clamping: disk.minFreeBytes))
+    name = disk.name
+    path = disk.path
+    minFreeBytes = UInt64(clamping: disk.minFreeBytes)
   }
 }
 
@@ -71,7 +73,9 @@ final class LocalHolder: DiskHolder {
   private let ignored: LockedValue<Set<String>>
 
   init(_ settings: DiskSettings, ignoring names: Set<String>, time: any TimeSource) {
-    (self.settings, ignored, self.time) = (settings, LockedValue(names), time)
+    self.settings = settings
+    ignored = LockedValue(names)
+    self.time = time
   }
 
   var configured: [NewDisk] {
@@ -88,7 +92,8 @@ final class LocalHolder: DiskHolder {
 
   func prepare(_ disk: NewDisk, with marker: DiskMarker, isRestricted: Bool) async throws(FileOperationError)
   {
-    let (path, adopts) = (FilePath(disk.path), settings.adoptsDisks)
+    let path = FilePath(disk.path)
+    let adopts = settings.adoptsDisks
     // The lost log may have known a disk that is not mounted. It gets only a record, which keeps the next start from preparing it.
     if adopts && (try? LocalFileSystem().exists(path / DiskMarker.fileName)) != true && !Self.hasChunks(path)
     {

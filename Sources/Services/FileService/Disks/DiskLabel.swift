@@ -29,7 +29,8 @@ struct DiskLabel: Sendable {
     // It must remain possible to retire a failing disk, and to bring it back for its chunks. See `DiskLabel.isDisk`.
     _ = try? await writeUnlessStalled {
       Result {
-        let (files, path) = (LocalFileSystem(), Self.path(on: root))
+        let files = LocalFileSystem()
+        let path = Self.path(on: root)
         guard try DiskMarker(at: root, in: files).diskID == name else { return }
         try files.createDirectories(path.parent)
         try files.replace(atomically: path, with: ByteBuffer(isRetired ? "\(record) retired" : "\(record)"))

@@ -17,7 +17,10 @@ package struct DiskPlaces: Sendable {
 
   /// All paths must be absolute.
   package init(mounts: [FilePath], data: FilePath, reserved: [FilePath], root: FilePath?) {
-    (self.mounts, self.data, self.reserved, self.root) = (mounts, data, reserved, root)
+    self.mounts = mounts
+    self.data = data
+    self.reserved = reserved
+    self.root = root
   }
 
   package func admit(_ disk: ChunkHolder.Candidate) async throws {
@@ -178,7 +181,8 @@ package struct DiskPlaces: Sendable {
   {
     for disk in disks {
       let other = try await Place(disk.path)
-      let (isInside, isAround) = (other.contains(place), place.contains(other))
+      let isInside = other.contains(place)
+      let isAround = place.contains(other)
       guard isInside || isAround else { continue }
       let relation = isInside && isAround ? "is" : isInside ? "is inside" : "contains"
       throw FileOperationError(
@@ -254,7 +258,8 @@ private struct Place: Sendable {
         Identity(device: UInt64($0.device), inode: UInt64($0.inode))
       }
     }
-    (self.path, identity) = (path, identify(path))
+    self.path = path
+    identity = identify(path)
     var directory = path
     while identify(directory) == nil && directory.parent != directory { directory = directory.parent }
     // Unlike the path, `..` leads to the real parent of a symbolic link's target.

@@ -21,8 +21,12 @@ package struct DiskSettings: Sendable {
     cluster: String, policy: ErasureCoding, node: String?, disks: [NewDisk], places: DiskPlaces,
     adoptsDisks: Bool
   ) {
-    (self.cluster, self.policy, self.node, self.places) = (cluster, policy, node, places)
-    (self.disks, self.adoptsDisks) = (disks.sorted { $0.name < $1.name }, adoptsDisks)
+    self.cluster = cluster
+    self.policy = policy
+    self.node = node
+    self.places = places
+    self.disks = disks.sorted { $0.name < $1.name }
+    self.adoptsDisks = adoptsDisks
   }
 
   /// The directories of the disks, by their names.

@@ -19,9 +19,8 @@ package struct FoundDisks: Sendable {
   /// - Parameter paths: the directories of the disks, keyed by disk name.
   package init(_ paths: [String: FilePath]) async throws {
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) {
-      let (marker, copy) = (
-        try await DiskMarker.read(on: path), try DiskLogCopy(onDisk: path, time: SystemTime())
-      )
+      let marker = try await DiskMarker.read(on: path)
+      let copy = try DiskLogCopy(onDisk: path, time: SystemTime())
       let hasCopy = (try? await copy.segments(of: .files).isEmpty) == false
       guard try await readUnlessStalled({ marker != nil || hasCopy || LocalHolder.hasChunks(path) }) == true
       else {

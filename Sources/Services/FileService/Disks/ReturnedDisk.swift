@@ -17,7 +17,8 @@ package struct ReturnedDisk {
         .configuration, "\(source) is not a former disk of this file system, or its replacement is missing",
         hint: "mount both, and list the one that is to stay in files.disks")
     }
-    (self.source, self.target) = (source, target)
+    self.source = source
+    self.target = target
   }
 
   /// Copies the chunks and packs that the disk in use lacks. It replaces nothing, and can be repeated.
@@ -33,7 +34,8 @@ package struct ReturnedDisk {
     if entries.isEmpty { return }
     try files.createDirectories(target)
     for entry in entries {
-      let (old, new) = (source / entry.name, target / entry.name)
+      let old = source / entry.name
+      let new = target / entry.name
       if entry.kind == .directory {
         try merge(old, into: new)
       } else if try !files.exists(new) {

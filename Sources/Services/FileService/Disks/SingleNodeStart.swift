@@ -30,8 +30,12 @@ package struct SingleNodeStart {
     namespace: DomainService<NamespaceDomain>,
     log: EventLog, time: any TimeSource, logger: Logger
   ) {
-    (self.configuration, self.cluster, self.namespace) = (configuration, cluster, namespace)
-    (self.log, self.time, self.logger) = (log, time, logger)
+    self.configuration = configuration
+    self.cluster = cluster
+    self.namespace = namespace
+    self.log = log
+    self.time = time
+    self.logger = logger
   }
 
   /// Opens the chunk store, and returns when the store has checked all disks of the node, including disks
@@ -81,7 +85,8 @@ package struct SingleNodeStart {
 
   /// Takes the nodes and disks of a restored log out of service, and adds this node in their place. Call it before `openDisks`.
   package func replaceLostNodes() async throws {
-    let (name, reason) = (configuration.node ?? Self.hostName, "restored from a backup")
+    let name = configuration.node ?? Self.hostName
+    let reason = "restored from a backup"
     let members = try await cluster.query { queries throws(DatabaseError) in try await queries.nodes() }
     let disks = try await allDisks()
     // The last member cannot be removed, and may have the name that the new node needs, so the new node joins
@@ -207,7 +212,8 @@ package struct SingleNodeStart {
   }
 
   private func node() async throws -> NodeID {
-    let (name, isNamed) = (configuration.node ?? Self.hostName, configuration.node != nil)
+    let name = configuration.node ?? Self.hostName
+    let isNamed = configuration.node != nil
     let owners = try await owners()
     if let owner = owners.first(where: { $0.name == name }) { return owner.id }
     if let owner = owners.first {

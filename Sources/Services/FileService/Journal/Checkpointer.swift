@@ -47,8 +47,11 @@ final class Checkpointer: Sendable {
     logger: Logger
   ) {
     guard let journal = namespace.journal else { preconditionFailure("the namespace has a journal") }
-    (self.journal, self.namespace, self.chunks) = (journal, namespace, chunks)
-    (self.logCopies, self.logger) = (logCopies, logger)
+    self.journal = journal
+    self.namespace = namespace
+    self.chunks = chunks
+    self.logCopies = logCopies
+    self.logger = logger
   }
 
   var end: Int64 { journal.end }
@@ -70,7 +73,10 @@ final class Checkpointer: Sendable {
     async let appended = append(to: copies)
     // The checkpoint reports a failure, or recovers from it.
     guard (try? await journal.sync()) != nil, let copies = await appended else { return false }
-    state.withLock { ($0.journalCopies, $0.syncedOffset) = (copies, end) }
+    state.withLock {
+      $0.journalCopies = copies
+      $0.syncedOffset = end
+    }
     return true
   }
 
@@ -92,14 +98,19 @@ final class Checkpointer: Sendable {
     await syncing.lock()
     defer { syncing.unlock() }
     if !erases && state.withLock({ $0.succeeded > running }) { return state.withLock { $0.hasReachedDisks } }
-    state.withLock { ($0.begun, $0.journalCopies) = ($0.begun + 1, nil) }
+    state.withLock {
+      $0.begun = $0.begun + 1
+      $0.journalCopies = nil
+    }
     let mark = try await syncLog()
     let isStored = await chunks.storeDeferred()
     let hasReachedDisks = await logCopies?.append() ?? !chunks.isContentOnlyInJournal
     await chunks.sync()
     let copies = isStored ? await logCopies?.copies(of: journal, from: mark) : nil
     state.withLock { state in
-      (state.succeeded, state.syncedOffset, state.journalCopies) = (state.begun, mark.topic, copies)
+      state.succeeded = state.begun
+      state.syncedOffset = mark.topic
+      state.journalCopies = copies
       state.hasReachedDisks = hasReachedDisks
       if isStored { state.completeMark = mark }
     }
@@ -126,7 +137,8 @@ final class Checkpointer: Sendable {
   func run() async {
     await running.lock()
     defer { running.unlock() }
-    let (entries, end) = (garbage.takeAll(), end)
+    let entries = garbage.takeAll()
+    let end = end
     if entries.isEmpty && state.withLock({ $0.completeMark?.topic }) == end {
       // A file whose commit keeps failing may have stripes that wait for a sync.
       await chunks.sync()
@@ -160,7 +172,8 @@ final class Checkpointer: Sendable {
   }
 
   private func freesNeededSpace(_ stripes: [StoredStripe]) -> Bool {
-    let (failed, disks) = (chunks.failedStripes, chunks.disks.filter(\.takesWrites))
+    let failed = chunks.failedStripes
+    let disks = chunks.disks.filter(\.takesWrites)
     let needed = failed.reduce(1 << 20) { $0 + $1.contentBytes }
     return disks.contains { $0.isFull(for: needed) } && failed.allSatisfy { $0.parityChunks < disks.count }
       && stripes.reduce(0) { $0 + $1.contentBytes } >= needed

@@ -28,7 +28,8 @@ public struct JournalCopies: Sendable {
     capacity =
       disks.map { Int(clamping: $0.totalBytes / 64) }.reduce(DiskLogCopy.journalBytesMaximum, min) & ~4095
     var options = BatchReader.Options()
-    (options.isolation, options.blockBytes) = (.written, 16 << 10)
+    options.isolation = .written
+    options.blockBytes = 16 << 10
     reader = try journal.partition.subscription(from: mark.journal, options: options)
   }
 
@@ -38,7 +39,9 @@ public struct JournalCopies: Sendable {
     var batches = ByteBuffer()
     while batches.count <= capacity, let batch = try await reader.nextIfAny() { batches.append(batch.bytes) }
     if batches.isEmpty { return true }
-    let (frame, start, capacity) = (Self.frame(batches, after: anchor), position, capacity)
+    let frame = Self.frame(batches, after: anchor)
+    let start = position
+    let capacity = capacity
     position += frame.count
     guard position <= capacity else { return false }
     try await withThrowingDiscardingTaskGroup { [disks] group in
@@ -65,7 +68,10 @@ public struct JournalCopies: Sendable {
 
   /// Returns the entries up to the first frame that is torn, damaged, or of another checkpoint, and the position of that frame.
   public static func parse(_ file: ByteBuffer) -> (anchor: LogEnd, entries: [JournalEntry], end: Int)? {
-    var (rest, anchor, entries, end) = (file, LogEnd?.none, [JournalEntry](), 0)
+    var rest = file
+    var anchor = LogEnd?.none
+    var entries = [JournalEntry]()
+    var end = 0
     while rest.count >= headerBytes, let found = LogEnd(parsing: rest.split(LogEnd.byteCount)),
       found == anchor ?? found
     {
@@ -89,7 +95,8 @@ public struct JournalCopies: Sendable {
   }
 
   private static func entries(in batches: ByteBuffer) throws -> [JournalEntry] {
-    var (rest, entries) = (batches, [JournalEntry]())
+    var rest = batches
+    var entries = [JournalEntry]()
     while !rest.isEmpty {
       let length = min(rest.count, try RecordBatchHeader(parsing: rest.readable).totalBytes)
       entries += try JournalEntry.all(in: RecordBatch(validating: rest.split(length))).map(\.entry)
@@ -122,7 +129,8 @@ public struct JournalCopies: Sendable {
   /// Counts the frames of the log's last checkpoint that lie behind damage in every copy. A power failure
   /// leaves at most one such frame.
   static func unreadableFrames(in copies: [DiskLogCopy], continuing files: Partition) async throws -> Int {
-    var (journals, recorded) = ([ByteBuffer](), Int64(0))
+    var journals = [ByteBuffer]()
+    var recorded = Int64(0)
     for copy in copies {
       // `restore` reports a copy that cannot be read.
       if let file = try? await copy.journal() { journals.append(file) }

@@ -26,7 +26,8 @@ struct JournaledContent {
         for attachment in entry.attachments {
           let journaled = try JournaledStripe(serializedBytes: attachment)
           guard let file = UUID(journaled.fileID) else { continue }
-          let (index, version) = (journaled.stripe, journaled.version)
+          let index = journaled.stripe
+          let version = journaled.version
           let holder = try await service.read { queries throws(DatabaseError) in
             try await queries.stripe(of: file, index: index, version: version)
           }
@@ -67,9 +68,8 @@ struct JournaledContent {
   /// Returns a file that refers to the stripe. If there is none, the log copies stop waiting for the stripe,
   /// even while a backup holds back all garbage.
   private func holderOrSupersede(_ stripe: StoredStripe) async throws(FileOperationError) -> ListedStripe? {
-    let (isOpen, isGarbage) = (
-      service.openFiles.contains(id: stripe.fileID), service.garbage.find(stripe) != nil
-    )
+    let isOpen = service.openFiles.contains(id: stripe.fileID)
+    let isGarbage = service.garbage.find(stripe) != nil
     // After this sync, the tables reflect any command whose outcome was unknown.
     try await service.checkpointer.syncLog()
     if let listed = try await service.holder(of: stripe) { return listed }

@@ -18,7 +18,9 @@ struct CopyChoice {
       guard let topic = CopiedTopic(rawValue: String(path.name[..<dot])), words.count == 2,
         let time = UInt64(words[1])
       else { return nil }
-      (self.path, self.topic, self.time) = (path, topic, time)
+      self.path = path
+      self.topic = topic
+      self.time = time
       isDisregarded = words[0] == CopyChoice.suffix
     }
 

@@ -32,7 +32,8 @@ struct SegmentCursor {
   /// Returns the bytes of a segment from the offset `start` on, or nil unless the segment has intact batches
   /// up to `start` and continues after it.
   static func suffix(of bytes: ByteBuffer, base: Int64, from start: Int64) -> ByteBuffer? {
-    var (cursor, next) = (SegmentCursor(bytes), base)
+    var cursor = SegmentCursor(bytes)
+    var next = base
     while next < start, let batch = cursor.batch(at: next) {
       cursor.skip(batch)
       next = batch.header.nextOffset
@@ -59,7 +60,10 @@ struct CopyEnd: Equatable {
   var next: Int64
 
   /// Creates the end of an empty segment.
-  init(segment: Int64) { (self.segment, next) = (segment, segment) }
+  init(segment: Int64) {
+    self.segment = segment
+    next = segment
+  }
 
   /// Moves past the next batches of the log, and returns the writes that add them to the copy.
   mutating func append(_ batches: [RecordBatch], segmentBytes: Int) -> [SegmentWrite] {
@@ -72,7 +76,8 @@ struct CopyEnd: Equatable {
         writes.append(SegmentWrite(base: segment, position: position))
       }
       writes[writes.count - 1].bytes.append(batch.bytes)
-      (position, next) = (position + batch.bytes.count, batch.header.nextOffset)
+      position = position + batch.bytes.count
+      next = batch.header.nextOffset
     }
     return writes
   }
@@ -91,7 +96,8 @@ enum CopyComparison: Equatable {
   ///
   /// - Parameter logged: the log's batches from `base` on, for at least the length of the segment or to the log's end.
   init(segment bytes: ByteBuffer, base: Int64, logged: [RecordBatch]) {
-    var (cursor, next) = (SegmentCursor(bytes), base)
+    var cursor = SegmentCursor(bytes)
+    var next = base
     var intact = CopyEnd(segment: base)
     for batch in logged {
       let copied = cursor.batch(at: next)
@@ -101,7 +107,8 @@ enum CopyComparison: Equatable {
       }
       cursor.skip(batch)
       if copied != nil && intact.next == next {
-        (intact.position, intact.next) = (cursor.position, batch.header.nextOffset)
+        intact.position = cursor.position
+        intact.next = batch.header.nextOffset
       }
       next = batch.header.nextOffset
     }

@@ -219,7 +219,8 @@ package struct FileLogCopies {
       guard let baselines = topic.baselines, await recovery.start(of: baselines) != nil else { continue }
       try await HistoryTrimmer.prepare(TopicName(topic.rawValue), in: log)
     }
-    var (damaged, salvaged) = ([DamagedPartition](), [CopiedTopic: PartitionInspector]())
+    var damaged = [DamagedPartition]()
+    var salvaged = [CopiedTopic: PartitionInspector]()
     for topic in CopiedTopic.allCases {
       let partition = try DamagedPartition(topic, in: log.path, time: time)
       salvaged[topic] = try partition.salvage()
@@ -242,7 +243,8 @@ package struct FileLogCopies {
     }
     let unreadable = try await JournalCopies.unreadableFrames(
       in: Array(copies.values), continuing: log.partition(of: .files))
-    (report.endsAtDamage, report.lacksSyncedChanges) = (report.endsAtDamage || unreadable > 0, unreadable > 1)
+    report.endsAtDamage = report.endsAtDamage || unreadable > 0
+    report.lacksSyncedChanges = unreadable > 1
     report.replaced = try damaged.compactMap { try $0.finish(replacedIn: log)?.string }
     return report
   }
@@ -280,7 +282,8 @@ package struct FileLogCopies {
   /// know, and a new log while the copies of the old log may be on missing disks.
   private func requireOwnDisks(ofLogAt log: FilePath, isForced: Bool) async throws {
     let files = LocalFileSystem()
-    var (hasCopy, formerHolders) = (false, [String]())
+    var hasCopy = false
+    var formerHolders = [String]()
     for (name, copy) in copies.sorted(by: { $0.key < $1.key }) {
       let owner: FilePath?
       do {
@@ -347,7 +350,8 @@ package struct FileLogCopies {
   private func isOtherLog(in owner: FilePath, than log: FilePath) -> Bool {
     let files = LocalFileSystem()
     do {
-      let (other, own) = (try files.status(of: owner), try? files.status(of: log.parent))
+      let other = try files.status(of: owner)
+      let own = try? files.status(of: log.parent)
       if other.device == own?.device && other.inode == own?.inode { return false }
       return try files.exists(owner / log.name / "\(NamespaceDomain.topicText)-0")
     } catch {

@@ -103,7 +103,8 @@ public final class LogCopies: Sendable {
 
   /// A description for operators if there are too few current copies, or if the copies lack a topic.
   var shortage: String? {
-    let (current, wanted) = (current, wanted)
+    let current = current
+    let wanted = wanted
     if current < wanted { return "\(current) of \(wanted) copies of the log are current" }
     let stopped = state.withLock { $0.current }.values.joined().filter { $0.logFailure != nil }.map(\.topic)
     if let topic = CopiedTopic.allCases.first(where: { $0.baselines.map(stopped.contains) == true }) {
@@ -404,7 +405,8 @@ public final class LogCopies: Sendable {
     async throws -> TopicCopy
   {
     let (topic, partition) = partitions[index]
-    let (files, bytes) = (try chunks.logCopy(on: disk), online.first { $0.number == disk }?.totalBytes ?? 0)
+    let files = try chunks.logCopy(on: disk)
+    let bytes = online.first { $0.number == disk }?.totalBytes ?? 0
     do {
       let end = try await end(of: topic, partition, on: disk)
       var copy = TopicCopy(
@@ -464,7 +466,10 @@ public final class LogCopies: Sendable {
     if complete.isEmpty { return }
     await appending.lock()
     for (disk, copy) in complete {
-      state.withLock { ($0.current[disk], $0.failures[disk]) = (copy, nil) }
+      state.withLock {
+        $0.current[disk] = copy
+        $0.failures[disk] = nil
+      }
       chunks.includeInNextSync(disk: disk)
       logger.info("log copy current", ["disk": .string(chunks.name(of: disk))])
     }
@@ -498,7 +503,12 @@ public final class LogCopies: Sendable {
   private func forget(_ disks: [DiskNumber]) async {
     await appending.lock()
     defer { appending.unlock() }
-    for disk in disks { state.withLock { ($0.current[disk], $0.behind[disk]) = (nil, nil) } }
+    for disk in disks {
+      state.withLock {
+        $0.current[disk] = nil
+        $0.behind[disk] = nil
+      }
+    }
   }
 
   // MARK: Failures of the log

@@ -27,7 +27,9 @@ final class LogEnds: Sendable {
   private let recording = AsyncMutex()
 
   init(of files: Partition, on chunks: ChunkStore, logger: Logger) {
-    (self.files, self.chunks, self.logger) = (files, chunks, logger)
+    self.files = files
+    self.chunks = chunks
+    self.logger = logger
   }
 
   var durableEnd: Int64 { files.extent().end.value }

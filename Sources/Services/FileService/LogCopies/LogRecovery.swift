@@ -65,7 +65,8 @@ public struct LogRecovery {
   /// - Returns: The copies in `ahead` continue the log, as long as no new event is appended to the log. The
   ///   copies in `diverged` have changes of files that differ from the log's and are more recent.
   func disksNewer(than log: EventLog) async throws(LogError) -> (ahead: [String], diverged: [String]) {
-    var (ahead, diverged) = (Set<String>(), [String]())
+    var ahead = Set<String>()
+    var diverged = [String]()
     for topic in log.copiedTopics {
       let partition = try log.partition(of: topic)
       for (disk, files) in copies {
@@ -184,7 +185,8 @@ public struct LogRecovery {
     let sources = await sources(of: topic, from: logStart)
     let logEnd = partition.extent().end.value
     var merger = CopyMerger(segments: sources.map(\.bases), logStart: logStart, logEnd: logEnd)
-    var (reader, report) = (TopicReader(partition, from: merger.next), Report())
+    var reader = TopicReader(partition, from: merger.next)
+    var report = Report()
     report.hasCopy = true
     let appender = BatchAppender(partition)
     var intact = try await Self.logged { () throws(LogError) in try salvaged.map(SalvagedBatches.init) }
@@ -225,7 +227,8 @@ public struct LogRecovery {
       }
     }
     try await Self.logged { () async throws(LogError) in try await appender.finish() }
-    (report.events, report.endsAtDamage) = (merger.next - logEnd, merger.hasUnreadBytes)
+    report.events = merger.next - logEnd
+    report.endsAtDamage = merger.hasUnreadBytes
     return report
   }
 
@@ -261,10 +264,12 @@ public struct LogRecovery {
   /// The time of the last intact batch in the last segment of a copy, in milliseconds since 1970.
   private func latestTime(in source: Source) async -> Int64 {
     guard var next = source.bases.last else { return .min }
-    var (cursor, latest) = (SegmentCursor(await read(next, in: source)), Int64.min)
+    var cursor = SegmentCursor(await read(next, in: source))
+    var latest = Int64.min
     while let batch = cursor.batch(at: next) {
       cursor.skip(batch)
-      (next, latest) = (batch.header.nextOffset, batch.header.maxTimestamp)
+      next = batch.header.nextOffset
+      latest = batch.header.maxTimestamp
     }
     return latest
   }
@@ -321,7 +326,8 @@ private final class BatchAppender: Sendable {
     while true {
       if let failure = failure.withLock({ $0 }) { throw failure }
       // After a failed write, the partition would give the batch the offsets of the lost batches.
-      let (expected, next) = (LogOffset(batch.header.baseOffset), partition.nextOffset)
+      let expected = LogOffset(batch.header.baseOffset)
+      let next = partition.nextOffset
       guard next == expected else { throw .conflict(partition.id, expectedNext: expected, next: next) }
       let attempt = partition.enqueue(admitted) { [self] result in
         if case .failure(let error) = result { failure.withLock { $0 = $0 ?? error } }

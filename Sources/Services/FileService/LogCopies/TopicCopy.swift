@@ -37,7 +37,8 @@ struct TopicReader: Sendable {
     while pending?.header.recordCount == 0 { pending = try await subscription?.nextIfAny() }
     let batch: RecordBatch
     if let found = pending, found.header.baseOffset <= next {
-      (batch, pending) = (found, nil)
+      batch = found
+      pending = nil
     } else {
       batch = try Self.fillers(from: next, before: pending?.header.baseOffset ?? end)
     }
@@ -61,7 +62,8 @@ struct TopicReader: Sendable {
   mutating func nextBatches(bytes: Int, before limit: Int64 = .max) async throws(LogError)
     -> [RecordBatch]
   {
-    var (batches, count) = ([RecordBatch](), 0)
+    var batches = [RecordBatch]()
+    var count = 0
     while count < bytes, next < limit, let batch = try await nextBatch() {
       batches.append(batch)
       count += batch.bytes.count
@@ -93,7 +95,9 @@ struct CopySegments {
 
   init(of topic: CopiedTopic, in files: DiskLogCopy, from start: Int64) async throws(ChunkError) {
     let all = try await files.segments(of: topic)
-    (self.topic, self.files, bases) = (topic, files, all.filter { $0 >= start })
+    self.topic = topic
+    self.files = files
+    bases = all.filter { $0 >= start }
     guard bases.first != start, let base = all.last(where: { $0 < start }) else { return }
     head = SegmentCursor.suffix(of: try await files.read(base, of: topic), base: base, from: start)
     if head != nil { bases.insert(start, at: 0) }
@@ -151,7 +155,8 @@ struct TopicCopy: Sendable {
     let bases = try await files.segments(of: topic)
     if end.segment < first || end.segment == first && !bases.contains(first) {
       let limit = end.next
-      (end, reader) = (CopyEnd(segment: first), TopicReader(reader.partition, from: first))
+      end = CopyEnd(segment: first)
+      reader = TopicReader(reader.partition, from: first)
       while end.next < limit && logFailure == nil { try await appendBlock(before: limit) }
       if let logFailure { throw logFailure }
     } else if let next = bases.first(where: { $0 >= first }), next > first {

@@ -30,13 +30,15 @@ extension FileService {
       if issue.kind == .orphanedChunk { report.orphans += 1 }
       await found(issue)
     }
-    var (last, only) = (StripeID.start, InodeNumber?.none)
+    var last = StripeID.start
+    var only = InodeNumber?.none
     if let id = options.file {
       let file = try await read { queries throws(DatabaseError) in try await queries.inode(withID: id) }
       guard let inode = file?.attributes.inode else {
         throw FileOperationError(.notFound, "there is no file \(id)")
       }
-      (last, only) = (StripeID(inode: InodeNumber(inode.rawValue - 1), index: .max), inode)
+      last = StripeID(inode: InodeNumber(inode.rawValue - 1), index: .max)
+      only = inode
     }
     for issue in try await diskIssues(repairs: options.repairs) { await add(issue) }
     // Storing and syncing first lets the check cover the latest changes. The health check reports a failing
@@ -131,7 +133,8 @@ extension FileService {
     var findings = try await examine(batch, depth)
     let byID = Dictionary(findings.map { ($0.listed.id, $0) }) { $1 }
     for listed in batch {
-      let (damage, isUnreadable) = (byID[listed.id]?.damage ?? [], byID[listed.id]?.unreadable != nil)
+      let damage = byID[listed.id]?.damage ?? []
+      let isUnreadable = byID[listed.id]?.unreadable != nil
       let fits = record(
         damage, of: location(of: listed.stripe, in: listed.file), checked: depth.chunkDepth,
         isUnreadable: isUnreadable)
@@ -164,7 +167,8 @@ extension FileService {
   private func paths(of findings: [Finding]) async throws(FileOperationError) -> [String?] {
     if findings.isEmpty { return [] }
     return try await read(isBrief: false) { queries throws(DatabaseError) in
-      var (paths, directories) = ([String?](), [InodeNumber: String]())
+      var paths = [String?]()
+      var directories = [InodeNumber: String]()
       for finding in findings {
         let id = finding.listed.id
         guard let (name, directory) = try await queries.name(of: id.inode) else {
@@ -196,7 +200,8 @@ extension FileService {
         default: throw FileOperationError(error)
         }
       }
-      let (stripe, used) = (listed.stripe, listed.stripe.disks.filter { $0 != 0 })
+      let stripe = listed.stripe
+      let used = listed.stripe.disks.filter { $0 != 0 }
       if finding.damage.count > stripe.parityChunks, !chunks.isDeferred(location(of: stripe, in: listed.file))
       {
         finding.unreadable = "\(finding.damage.count) of \(stripe.disks.count) chunks are damaged"
@@ -214,9 +219,11 @@ extension FileService {
   private func repair(_ findings: inout [Finding], _ depth: FileCheckOptions.Depth, replacesOffline: Bool)
     async
   {
-    let (repairer, writable) = (Repairer(self), chunks.disks.filter(\.takesWrites).map(\.number))
+    let repairer = Repairer(self)
+    let writable = chunks.disks.filter(\.takesWrites).map(\.number)
     let repairable = findings.indices.filter { index in
-      let (damage, used) = (findings[index].damage, findings[index].listed.stripe.disks)
+      let damage = findings[index].damage
+      let used = findings[index].listed.stripe.disks
       // Without a disk for a new chunk, reading the intact chunks would be wasted work.
       let hasDisk = writable.contains { disk in
         !used.contains(disk.rawValue) || damage.contains { $0.disk == disk }
@@ -260,9 +267,10 @@ extension FileService {
     let file = listed.file.attributes
     return issues.map { issue in
       var issue = issue
-      (issue.inode, issue.file, issue.path, issue.stripe) = (
-        listed.id.inode, file.fileID, path, listed.stripe.index
-      )
+      issue.inode = listed.id.inode
+      issue.file = file.fileID
+      issue.path = path
+      issue.stripe = listed.stripe.index
       if file.links == 0 && path == nil {
         issue.description += " (the file \(file.fileID) is deleted, and is kept for files.keep_deleted)"
       }

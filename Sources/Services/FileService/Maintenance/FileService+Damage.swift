@@ -92,7 +92,9 @@ extension FileService {
   private func keepRepairing() async {
     var backoff = Backoff(
       Self.firstRepairRetry, upTo: max(Self.firstRepairRetry, configuration.scrub.quickInterval))
-    var (failed, arrivals, retry) = (Set<DamageList.Place>(), chunks.diskArrivals, time.monotonic)
+    var failed = Set<DamageList.Place>()
+    var arrivals = chunks.diskArrivals
+    var retry = time.monotonic
     await PeriodicJob("files-repair", every: configuration.checkpointInterval, time: time).run(logger: logger)
     {
       let listed = Set(knownDamage.list.all(.stripe).keys)
@@ -125,7 +127,8 @@ extension FileService {
 
   /// The disks that have not worked for so long that their chunks are rebuilt on other disks.
   var deadDisks: Set<DiskNumber> {
-    let (list, now) = (knownDamage.list, time.wall.seconds)
+    let list = knownDamage.list
+    let now = time.wall.seconds
     let dead = chunks.disks.filter { disk in
       guard disk.state != .online, let entry = list[.disk(disk.number.rawValue)] else { return false }
       return .seconds(now - entry.since) >= configuration.rebuildDelay

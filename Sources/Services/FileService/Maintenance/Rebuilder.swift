@@ -65,14 +65,19 @@ public struct Rebuilder: Sendable {
 
   /// Runs rebuild passes until the task is cancelled.
   public func run() async {
-    let (time, quickInterval) = (service.time, service.configuration.scrub.quickInterval)
-    let (start, arrivals) = (time.monotonic, chunks.diskArrivals)
-    var (conditions, due, backoff) = (monitor.conditions, start, Backoff(.seconds(1), upTo: quickInterval))
+    let time = service.time
+    let quickInterval = service.configuration.scrub.quickInterval
+    let start = time.monotonic
+    let arrivals = chunks.diskArrivals
+    var conditions = monitor.conditions
+    var due = start
+    var backoff = Backoff(.seconds(1), upTo: quickInterval)
     await PeriodicJob("files-rebuild", every: .seconds(1), time: time).run(logger: service.logger) {
       let delay = monitor.groups.count / Self.groupsPerSecond
       if delay > 0 { try await time.sleep(for: .seconds(delay)) }
       if monitor.conditions != conditions {
-        (conditions, due) = (monitor.conditions, start)
+        conditions = monitor.conditions
+        due = start
         backoff.reset()
       }
       guard time.monotonic >= due else { return }
@@ -131,7 +136,8 @@ public struct Rebuilder: Sendable {
 
   private func balance(_ totals: inout Totals) async throws(FileOperationError) {
     func planner(_ disks: DiskBalance) -> Planner {
-      var (disks, rules) = (disks, monitor.rules)
+      var disks = disks
+      var rules = monitor.rules
       return { layout in
         rules.isDegraded(layout) ? nil : disks.move(of: layout).map { .move(chunk: $0.chunk, to: $0.target) }
       }
@@ -155,9 +161,11 @@ public struct Rebuilder: Sendable {
     _ activity: RepairProgress.Activity, _ totals: inout Totals, plan: () -> Planner?
   ) async throws(FileOperationError) {
     if totals.isInterrupted { return }
-    let (conditions, before) = (monitor.conditions, totals)
+    let conditions = monitor.conditions
+    let before = totals
     var progress = RepairProgress(activity, totalStripes: monitor.stripes)
-    var (last, failure) = (StripeID.start, FileOperationError?.none)
+    var last = StripeID.start
+    var failure = FileOperationError?.none
     var readBytes = service.counters.readBytes.load(ordering: .relaxed)
     var lastRead: MonotonicInstant?
     var page: ArraySlice<ListedStripe> = []
@@ -170,7 +178,8 @@ public struct Rebuilder: Sendable {
       // Each job checks that its stripe is still as it was listed.
       if page.isEmpty { page = try await self.page(after: last)[...] }
       if page.isEmpty { break }
-      var (batch, contentBytes) = ([(listed: ListedStripe, job: Job)](), 0)
+      var batch = [(listed: ListedStripe, job: Job)]()
+      var contentBytes = 0
       let now = service.time.monotonic
       if exchange(&readBytes, with: service.counters.readBytes.load(ordering: .relaxed)) != readBytes {
         lastRead = now
@@ -181,9 +190,8 @@ public struct Rebuilder: Sendable {
       while batch.count < stripesMaximum, contentBytes < FileService.batchMaximum.bytes,
         let listed = page.popFirst()
       {
-        (last, progress.examinedStripes) = (
-          listed.id, min(progress.examinedStripes + 1, progress.totalStripes)
-        )
+        last = listed.id
+        progress.examinedStripes = min(progress.examinedStripes + 1, progress.totalStripes)
         guard let job = planner(StripeLayout(listed.stripe)) else { continue }
         batch.append((listed, job))
         contentBytes += listed.stripe.contentBytes
@@ -192,7 +200,9 @@ public struct Rebuilder: Sendable {
         switch outcome {
         case .changed: totals.changed += 1
         case .unchanged: break
-        case .failed(let error): (totals.failed, failure) = (totals.failed + 1, error)
+        case .failed(let error):
+          totals.failed = totals.failed + 1
+          failure = error
         }
       }
       if activity != .rebuilding && !batch.isEmpty {
@@ -204,7 +214,8 @@ public struct Rebuilder: Sendable {
       }
       totals.isInterrupted = monitor.conditions != conditions
     }
-    let (changed, failed) = (totals.changed - before.changed, totals.failed - before.failed)
+    let changed = totals.changed - before.changed
+    let failed = totals.failed - before.failed
     guard let failure else {
       let end = totals.isInterrupted ? "interrupted" : "finished"
       return service.logger.info("\(activity.rawValue) \(end)", ["stripes": .int(changed)])
@@ -255,7 +266,8 @@ public struct Rebuilder: Sendable {
     // repaired.
     let checks = await chunks.check(stripes.map { service.location(of: $0.stripe, in: $0.file) }, .quick)
     let rules = monitor.rules
-    var (outcomes, damaged) = ([Outcome](), [(listed: ListedStripe, chunks: Int)]())
+    var outcomes = [Outcome]()
+    var damaged = [(listed: ListedStripe, chunks: Int)]()
     for (listed, check) in zip(stripes, checks) {
       do throws(FileOperationError) {
         let damage = try check.mapError { FileOperationError($0) }.get()

@@ -156,7 +156,9 @@ public struct RedundancyMonitor: Sendable {
     do { try await refresh(isExact: false) } catch {
       problems.append("the redundancy of the files is not known: \(error)")
     }
-    let (disks, redundancy, coding) = (service.chunks.disks, redundancy, service.policies.standard)
+    let disks = service.chunks.disks
+    let redundancy = redundancy
+    let coding = service.policies.standard
     for state in [DiskState.offline, .suspect] {
       let count = disks.count { $0.state == state }
       if count > 0 {
@@ -186,9 +188,8 @@ public struct RedundancyMonitor: Sendable {
     }
     let width = service.chunks.placement.dataChunks(
       upTo: coding.dataChunks, parityChunks: coding.parityChunks, contentBytes: coding.stripeBytes, on: disks)
-    let (nodes, needed) = (
-      Set(disks.filter(\.takesWrites).map(\.node)).count, service.chunks.placement.nodesMinimum
-    )
+    let nodes = Set(disks.filter(\.takesWrites).map(\.node)).count
+    let needed = service.chunks.placement.nodesMinimum
     if nodes < needed {
       problems.append("new content needs \(needed.counted("node")), and too many are away or draining")
     } else if width == nil {
@@ -209,8 +210,10 @@ public struct RedundancyMonitor: Sendable {
     defer { service.maintenance.refreshing.unlock() }
     service.recordFailedDisks()
     try await findEmptiedDisks()
-    let (before, conditions) = (state.withLock { $0 }, conditions)
-    let (position, now) = (LogOffset(service.checkpointer.end), service.time.monotonic)
+    let before = state.withLock { $0 }
+    let conditions = conditions
+    let position = LogOffset(service.checkpointer.end)
+    let now = service.time.monotonic
     let interval = Duration.seconds(max(1, before.groups.count / Self.groupsPerSecond))
     let reads =
       before.read.map { read in
@@ -224,8 +227,11 @@ public struct RedundancyMonitor: Sendable {
     let redundancy = FileRedundancy(of: intact, rules)
     let byNodes = service.chunks.isInCluster ? NodeRedundancy(of: intact, rules) : NodeRedundancy()
     state.withLock { state in
-      (state.groups, state.stripes) = (groups, groups.reduce(0) { $0 + $1.stripes })
-      (state.conditions, state.redundancy, state.byNodes) = (conditions, redundancy, byNodes)
+      state.groups = groups
+      state.stripes = groups.reduce(0) { $0 + $1.stripes }
+      state.conditions = conditions
+      state.redundancy = redundancy
+      state.byNodes = byNodes
       if let damaged { state.damaged = damaged }
       if reads { state.read = (position, now) }
     }
@@ -243,7 +249,8 @@ public struct RedundancyMonitor: Sendable {
   private func readDamaged(after last: Damaged, at position: LogOffset?, isExact: Bool)
     async throws(FileOperationError) -> Damaged?
   {
-    let (entries, now) = (service.knownDamage.list.all(.stripe), service.time.monotonic)
+    let entries = service.knownDamage.list.all(.stripe)
+    let now = service.time.monotonic
     if entries == last.entries && (entries.isEmpty || last.read?.position == position) { return nil }
     let interval = Duration.seconds(min(entries.count, last.entries.count) / Self.damagedStripesPerSecond)
     if !isExact, let read = last.read, now.since(read.time) < interval { return nil }

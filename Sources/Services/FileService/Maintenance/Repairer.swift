@@ -136,7 +136,8 @@ struct Repairer: Sendable {
   )
     async throws(FileOperationError) -> Bool
   {
-    let (id, old) = (listed.id, listed.stripe)
+    let id = listed.id
+    let old = listed.stripe
     await state.relocating.lock(listed.name)
     defer { state.relocating.unlock(listed.name) }
     // The log refuses a write whose version is lower than the stripe's. So the version is drawn first: a
@@ -166,7 +167,8 @@ struct Repairer: Sendable {
   func write(_ content: ByteBuffer, of listed: ListedStripe, version: UInt64) async throws(FileOperationError)
     -> StoredStripe
   {
-    let (old, attributes) = (service.location(of: listed.stripe, in: listed.file), listed.file.attributes)
+    let old = service.location(of: listed.stripe, in: listed.file)
+    let attributes = listed.file.attributes
     let coding: StripeCoding
     do {
       coding =
@@ -395,7 +397,8 @@ extension Repairer {
   /// Lets `change` write chunks of stripes, stores their location, and removes the chunks that they replace.
   private func relocate(_ batch: [ListedStripe], _ change: Change) async -> Relocated {
     // Copied files and snapshots share chunks, so stripes with the same name are relocated one after another.
-    var (turns, counts) = ([[ListedStripe]](), [StripeName: Int]())
+    var turns = [[ListedStripe]]()
+    var counts = [StripeName: Int]()
     for listed in batch {
       let turn = counts[listed.name] ?? 0
       if turn == turns.count { turns.append([]) }

@@ -69,7 +69,8 @@ public struct Scrubber: Sendable {
 
   private func runQuickPasses() async {
     var due = time.monotonic.advanced(by: min(policy.quickInterval, Self.delayMaximum))
-    var (arrivals, pass) = (service.chunks.diskArrivals, Pass())
+    var arrivals = service.chunks.diskArrivals
+    var pass = Pass()
     await PeriodicJob("files-scrub-quick", every: Self.pollInterval, time: time).run(logger: service.logger) {
       let hasArrival = service.chunks.diskArrivals != arrivals
       guard hasArrival || time.monotonic >= due else { return }
@@ -120,7 +121,8 @@ public struct Scrubber: Sendable {
     var pass = Pass(last: cursor.last)
     try await advance(&pass, .deep) { last throws(FileOperationError) in
       guard time.monotonic.since(stored) >= Self.cursorInterval else { return }
-      (cursor.last, stored) = (last, time.monotonic)
+      cursor.last = last
+      stored = time.monotonic
       _ = try await service.submit(.recordScrub(cursor))
     }
     service.dismissUnlistedStripes(unlisted)
@@ -142,7 +144,8 @@ public struct Scrubber: Sendable {
   }
 
   private func collectOrphans(removes: Bool) async throws(FileOperationError) {
-    var (removed, kept) = (0, 0)
+    var removed = 0
+    var kept = 0
     try await service.findOrphans(removing: removes ? .superseded : .none) {
       issue in
       if issue.isRepaired { removed += 1 } else { kept += 1 }
@@ -205,7 +208,9 @@ public struct Scrubber: Sendable {
       await pause(stripes: batch.count, bytes: bytes)
       try await reached(pass.last)
     }
-    let (repaired, degraded, lost) = (pass.repaired, pass.degraded, pass.lost)
+    let repaired = pass.repaired
+    let degraded = pass.degraded
+    let lost = pass.lost
     pass = Pass()
     if degraded + lost > 0 {
       service.logger.warning(

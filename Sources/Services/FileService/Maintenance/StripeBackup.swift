@@ -31,7 +31,9 @@ package struct StripeBackup: Sendable {
   /// Returns the stripes of all files and snapshots as of a durable position of their topic, each once.
   package func list() async throws -> (stripes: [StoredStripe], partition: PartitionID, end: Int64) {
     let listing = try await service.scan { queries throws(DatabaseError) in
-      var (stripes, last, listed) = ([StoredStripe](), StripeID.start, Set<ContentCache.Key>())
+      var stripes = [StoredStripe]()
+      var last = StripeID.start
+      var listed = Set<ContentCache.Key>()
       while case let page = try await queries.stripes(after: last, maximum: Self.stripesPerPage),
         let end = page.last
       {
@@ -49,7 +51,8 @@ package struct StripeBackup: Sendable {
 
   /// Reads a stripe of `list`, wherever its chunks are by now.
   package func content(of listed: StoredStripe) async throws -> ByteBuffer {
-    var (stripe, reads) = (listed, 0)
+    var stripe = listed
+    var reads = 0
     while true {
       do { return try await service.chunks.read(stripe).content } catch {
         try Task.checkCancellation()
@@ -91,7 +94,8 @@ package struct StripeBackup: Sendable {
 
   /// Returns the IDs of the files with a stripe that the backups lack.
   package func files(lacking isMissing: (StoredStripe) async throws -> Bool) async throws -> Set<UUID> {
-    var (last, files) = (StripeID.start, Set<UUID>())
+    var last = StripeID.start
+    var files = Set<UUID>()
     while case let batch = try await service.batch(after: last), let end = batch.last {
       for listed in batch
       where !listed.id.inode.isInSnapshot {
@@ -146,7 +150,8 @@ package struct StripeBackup: Sendable {
     await service.maintenance.reclaiming.lock()
     defer { service.maintenance.reclaiming.unlock() }
     try await service.skipLostNumbers(hasCrashed: false, isRecovery: true)
-    var (last, incomplete) = (StripeID.start, Set<InodeNumber>())
+    var last = StripeID.start
+    var incomplete = Set<InodeNumber>()
     // The old and the new versions of the restored stripes. A shared stripe is written once, and changes in
     // all files that share it.
     let written = LockedValue<Set<ContentCache.Key>>([])
@@ -195,7 +200,9 @@ package struct StripeBackup: Sendable {
     await service.chunks.checkDisks()
     if service.runStart.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(service).run() }
     let suspects = damagedFiles
-    var (last, restored, lost) = (StripeID.start, Set<String>(), Set<String>())
+    var last = StripeID.start
+    var restored = Set<String>()
+    var lost = Set<String>()
     while case let batch = try await service.batch(after: last), let end = batch.last {
       try Task.checkCancellation()
       for listed in try await unreadable(among: batch, reading: suspects) {

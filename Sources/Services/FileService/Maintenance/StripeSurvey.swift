@@ -52,8 +52,12 @@ public struct StripeSurvey: Sendable {
   public init(_ service: FileService, isExact: Bool = false) async throws(FileOperationError) {
     let monitor = RedundancyMonitor(service)
     try await monitor.refresh(isExact: isExact)
-    (self.service, groups, rules, disks) = (service, monitor.groups, monitor.rules, service.chunks.disks)
-    (redundancy, progress) = (monitor.redundancy, service.maintenance.progress.withLock { $0 })
+    self.service = service
+    groups = monitor.groups
+    rules = monitor.rules
+    disks = service.chunks.disks
+    redundancy = monitor.redundancy
+    progress = service.maintenance.progress.withLock { $0 }
   }
 
   /// The number of stripes in each state of health.
@@ -90,7 +94,9 @@ public struct StripeSurvey: Sendable {
     let total = matching.reduce(0) { $0 + $1.stripes }
     let isRare = matching.count < min(groups.count, Self.queriedGroupsMaximum)
     let placements = isRare ? matching.map { $0.layout.disks.map { $0?.rawValue ?? 0 } } : nil
-    var (found, last, examined) = ([ListedStripe](), start, 0)
+    var found = [ListedStripe]()
+    var last = start
+    var examined = 0
     while examined < Self.examinedMaximum {
       let after = last
       let page = try await service.scan { queries throws(DatabaseError) in
@@ -112,7 +118,8 @@ public struct StripeSurvey: Sendable {
   /// - Parameter place: the name of a disk, or of a node of a cluster.
   /// - Returns: nil if there is no disk at that place.
   public func departure(of place: String) -> Departure? {
-    let (leaving, placement) = (disks(at: place), service.chunks.placement)
+    let leaving = disks(at: place)
+    let placement = service.chunks.placement
     if leaving.isEmpty { return nil }
     let others = disks.filter { !leaving.contains($0.number) }
     var departure = Departure(freeBytes: Self.freeBytes(of: others))

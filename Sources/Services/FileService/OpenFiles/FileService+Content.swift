@@ -31,11 +31,13 @@ extension FileService {
     try requireSpaceInLog(for: file)
     try await refreshPolicy(of: file)
     try checkParity(of: file.coding)
-    var (position, rest) = (offset, bytes)
+    var position = offset
+    var rest = bytes
     while !rest.isEmpty {
       if file.withBuffer({ $0.uncommittedStripes }) >= Self.stripesPerEvent { try await commitLocked(file) }
       let stripeBytes = file.withBuffer { $0.beginChange() }
-      let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
+      let index = position / stripeBytes
+      let start = Int(position % stripeBytes)
       let part = rest.split(min(rest.count, Int(stripeBytes) - start))
       await file.awaitStoring(of: index)
       if try await !patch(part, of: file, at: position) {
@@ -121,7 +123,9 @@ extension FileService {
 
   /// Allocates, zeroes or removes a range as fallocate(2) does.
   func allocate(_ range: Range<UInt64>, _ mode: Int32, of file: OpenFile) async throws(FileOperationError) {
-    let (keepsSize, removes, zeroes) = (mode & 0x01 != 0, mode & 0x02 != 0, mode & 0x10 != 0)
+    let keepsSize = mode & 0x01 != 0
+    let removes = mode & 0x02 != 0
+    let zeroes = mode & 0x10 != 0
     if mode & ~0x13 != 0 || (removes && !keepsSize) { throw FileOperationError(.notSupported) }
     if range.isEmpty { throw FileOperationError(.invalid) }
     if range.upperBound > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
@@ -134,7 +138,8 @@ extension FileService {
     defer { file.mutex.unlock() }
     if file.isClosed { throw FileOperationError(.stale) }
     if removes || zeroes { try await zero(range, of: file) }
-    let (extends, now) = (!keepsSize && range.upperBound > file.attributes.size, clock.now())
+    let extends = !keepsSize && range.upperBound > file.attributes.size
+    let now = clock.now()
     if extends { apply(to: file) { $0.truncate(to: range.upperBound, time: now) } }
     // The change is committed at once, because clients do not repeat fallocate(2) after a crash.
     if removes || zeroes || extends { try await commitRequest(to: file) }
@@ -143,7 +148,8 @@ extension FileService {
   /// Throws ENOSPC if a range could not be filled now. No space is reserved, since each write makes new
   /// chunks anyway.
   private func checkSpace(for range: Range<UInt64>, of file: OpenFile) async throws(FileOperationError) {
-    let (attributes, coding) = (file.attributes, file.coding)
+    let attributes = file.attributes
+    let coding = file.coding
     let existing = range.clamped(to: 0..<attributes.size)
     let needed = UInt64(range.count) - min(attributes.storedBytes, UInt64(existing.count))
     var free: UInt64 { chunks.placement.capacity(for: coding, on: chunks.disks).freeBytes }
@@ -173,7 +179,9 @@ extension FileService {
   /// Makes a range read as zeros. Stripes within it are removed.
   private func zero(_ range: Range<UInt64>, of file: OpenFile) async throws(FileOperationError) {
     let (size, stripeBytes) = file.withBuffer { ($0.attributes.size, $0.stripeBytes) }
-    let (inode, range, now) = (file.inode, range.clamped(to: 0..<size), clock.now())
+    let inode = file.inode
+    let range = range.clamped(to: 0..<size)
+    let now = clock.now()
     var next = range.lowerBound / stripeBytes
     while true {
       try await commitLocked(file)

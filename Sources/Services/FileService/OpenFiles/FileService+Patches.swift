@@ -18,7 +18,8 @@ extension FileService {
     // chunks.
     guard FolderHash.isPrefix(file.folder) else { return false }
     let stripeBytes = file.withBuffer { $0.stripeBytes }
-    let (index, start) = (offset / stripeBytes, Int(offset % stripeBytes))
+    let index = offset / stripeBytes
+    let start = Int(offset % stripeBytes)
     guard try await resolve(index, of: file, { $0.takesPatches(for: start..<start + bytes.count, of: index) })
     else {
       return false
@@ -60,7 +61,8 @@ extension FileService {
       !chunks.disks.contains(where: { $0.isFull(for: StripeIndex.patchedBytesMaximum) })
     {
       // Versions that this node has not reached come from another cluster, or from a clock that was ahead.
-      let (after, young) = (last, version...max(version, stripeIO.newVersion(after: 0)))
+      let after = last
+      let young = version...max(version, stripeIO.newVersion(after: 0))
       last = try await read(isBrief: false) { queries throws(DatabaseError) in
         try await queries.patchedStripe(after: after, ignoring: young)
       }

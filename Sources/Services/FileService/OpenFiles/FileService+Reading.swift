@@ -17,12 +17,14 @@ extension FileService {
     let (size, stripeBytes) = file.withBuffer { ($0.attributes.size, $0.stripeBytes) }
     if offset >= size || count <= 0 { return ByteBuffer() }
     let end = offset + min(UInt64(count), size - offset)
-    var (position, result) = (offset, ByteBuffer())
+    var position = offset
+    var result = ByteBuffer()
     // A program that continues from its last read will want the rest of the stripe too.
     let isSmall =
       file.state.withLock { exchange(&$0.readEnd, with: end) } != offset && count <= StripeIO.smallReadBytes
     while position < end {
-      let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
+      let index = position / stripeBytes
+      let start = Int(position % stripeBytes)
       let length = Int(min(end - position, stripeBytes - UInt64(start)))
       var part = try await content(start..<start + length, of: index, in: file, isSmall: isSmall)
       if part.count < length { part.append(repeating: 0, count: length - part.count) }
@@ -58,7 +60,8 @@ extension FileService {
     let range = range.clamped(to: 0..<(layers.map(\.extent.upperBound).max() ?? 0))
     @Sendable func part(of layer: WriteBuffer.Layer) async throws(FileOperationError) -> ByteBuffer {
       guard let stripe = layer.chunks else { return layer.bytes?.detached ?? ByteBuffer() }
-      let (part, start) = (range.clamped(to: layer.extent), layer.extent.lowerBound)
+      let part = range.clamped(to: layer.extent)
+      let start = layer.extent.lowerBound
       return try await content(
         part.lowerBound - start..<part.upperBound - start, of: stripe, in: file, isSmall: isSmall)
     }
@@ -103,7 +106,8 @@ extension FileService {
   {
     while true {
       if let answer = file.withBuffer(question) { return answer }
-      let (inode, commits) = (file.inode, file.withBuffer { $0.commits })
+      let inode = file.inode
+      let commits = file.withBuffer { $0.commits }
       let found = try await read { queries throws(DatabaseError) in
         try await queries.content(of: inode, in: index..<index + Self.stripesPerQuery)
       }

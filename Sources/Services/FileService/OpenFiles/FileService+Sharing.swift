@@ -53,7 +53,8 @@ extension FileService {
       buffer.isCopy = true
       return buffer.beginCommit()
     }
-    (change.size, change.modified) = (end, clock.now().nanoseconds)
+    change.size = end
+    change.modified = clock.now().nanoseconds
     change.stripes = stripes.map { stripe in
       var shared = stripe
       shared.origin = source.origin(of: stripe)
@@ -70,7 +71,8 @@ extension FileService {
   /// Returns true if a file may have stripes that it got as a copy.
   func isCopy(_ file: OpenFile) async throws(FileOperationError) -> Bool {
     if let known = file.withBuffer({ $0.isCopy }) { return known }
-    let (inode, stripes) = (file.inode, file.withBuffer { $0.attributes.size / $0.stripeBytes })
+    let inode = file.inode
+    let stripes = file.withBuffer { $0.attributes.size / $0.stripeBytes }
     let origins = try await read(isBrief: stripes <= Self.stripesPerEvent) { queries throws(DatabaseError) in
       try await queries.origins(of: inode)
     }

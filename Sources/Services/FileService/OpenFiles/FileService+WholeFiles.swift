@@ -20,7 +20,9 @@ extension FileService {
     try requireSpaceInLog()
     let coding = try await coding(of: try await inode(model), isNew: false)
     if !bytes.isEmpty { try checkParity(of: coding) }
-    let (now, access, size) = (clock.now(), whole.access, UInt64(bytes.count))
+    let now = clock.now()
+    let access = whole.access
+    let size = UInt64(bytes.count)
     var random = SystemRandomNumberGenerator()
     let id = UUID(version7: now.milliseconds, random: (random.next(), random.next()))
     // The inode number is a placeholder, since the command assigns the real number.

@@ -49,13 +49,17 @@ struct WriteBuffer: Sendable {
     let index: UInt64
     let version: UInt64
 
-    init(_ stripe: FileStripe) { (index, version) = (stripe.index, stripe.version) }
+    init(_ stripe: FileStripe) {
+      index = stripe.index
+      version = stripe.version
+    }
   }
 
   /// The number of committed stripes and patches to remember.
   static let committedMaximum = 16_384
   /// Patches may cover a quarter of a stripe, which then takes 1.5 times its space at 4+2. The next write merges them.
-  private static let (blocksPerPatch, patchesMaximum) = (4, 256)
+  private static let blocksPerPatch = 4
+  private static let patchesMaximum = 256
   /// More new patches in one commit take longer to store than their stripe.
   private static let dirtyPatchesMaximum = 16
 
@@ -128,8 +132,10 @@ struct WriteBuffer: Sendable {
     let own = attributes
     attributes = newer
     if isModified {
-      (attributes.size, attributes.storedBytes) = (own.size, own.storedBytes)
-      (attributes.modified, attributes.changed) = (own.modified, max(own.changed, newer.changed))
+      attributes.size = own.size
+      attributes.storedBytes = own.storedBytes
+      attributes.modified = own.modified
+      attributes.changed = max(own.changed, newer.changed)
     }
     if dropsPrivileges { attributes.dropPrivileges() }
   }
@@ -147,7 +153,9 @@ struct WriteBuffer: Sendable {
 
   /// Sets the time that the next commit records.
   mutating func setModified(_ time: Timestamp) {
-    (lastChange, attributes.modified, isModified) = (written, time, true)
+    lastChange = written
+    attributes.modified = time
+    isModified = true
   }
 
   /// The time for new chunks, by which a salvage finds the newest content.
@@ -159,13 +167,17 @@ struct WriteBuffer: Sendable {
   mutating func dropPrivileges() {
     if !attributes.hasPrivileges { return }
     attributes.dropPrivileges()
-    (dropsPrivileges, isModified) = (true, true)
+    dropsPrivileges = true
+    isModified = true
   }
 
   mutating func forgetFreshNames() { hasFreshNames = false }
 
   private mutating func touch(at time: Timestamp) {
-    (attributes.modified, attributes.changed, lastChange, isModified) = (time, time, nil, true)
+    attributes.modified = time
+    attributes.changed = time
+    lastChange = nil
+    isModified = true
   }
 
   // MARK: Reading
@@ -275,7 +287,9 @@ struct WriteBuffer: Sendable {
 
   /// Drops the cache of the tables, which may have other versions now.
   mutating func forgetCommittedStripes() {
-    (committed, rememberedCount, hasFreshNames) = ([:], 0, false)
+    committed = [:]
+    rememberedCount = 0
+    hasFreshNames = false
     commits += 1
   }
 
@@ -346,7 +360,8 @@ struct WriteBuffer: Sendable {
   mutating func write(
     _ bytes: ByteBuffer, at offset: UInt64, replacedBytes: Int = 0, time: Timestamp
   ) -> Effects {
-    let (index, start) = (offset / stripeBytes, Int(offset % stripeBytes))
+    let index = offset / stripeBytes
+    let start = Int(offset % stripeBytes)
     precondition(start + bytes.count <= coding.stripeBytes, "a write stays within its stripe")
     precondition(storing[index] == nil, "a stripe does not change while it is stored")
     let growth = max(0, start + bytes.count - dirtyBytes(of: index))
@@ -384,7 +399,8 @@ struct WriteBuffer: Sendable {
     }
     if size < attributes.size { hasFreshNames = false }
     if size == 0 { isCopy = false }
-    (attributes.size, attributes.storedBytes) = (size, min(attributes.storedBytes, size))
+    attributes.size = size
+    attributes.storedBytes = min(attributes.storedBytes, size)
     touch(at: time)
     return effects
   }
@@ -405,7 +421,9 @@ struct WriteBuffer: Sendable {
   mutating func close() -> Effects {
     var effects = Effects()
     for index in Array(dirty.keys) + stored.keys { drop(index, &effects) }
-    (removedFrom, removed, isModified) = (nil, [], false)
+    removedFrom = nil
+    removed = []
+    isModified = false
     return effects
   }
 
@@ -474,13 +492,15 @@ struct WriteBuffer: Sendable {
   mutating func didStore(_ stripe: FileStripe) -> Effects {
     var effects = Effects()
     drop(stripe.index, &effects)
-    (storing[stripe.index], stored[stripe.index]) = (nil, stripe)
+    storing[stripe.index] = nil
+    stored[stripe.index] = stripe
     return effects
   }
 
   /// Makes a stripe dirty again, so that its content is kept for the next attempt.
   mutating func storingFailed(_ index: UInt64, _ error: FileOperationError) -> Effects {
-    (storingError, hasFreshNames) = (error, false)
+    storingError = error
+    hasFreshNames = false
     dirty[index] = storing.removeValue(forKey: index)
     return Effects(dirtyBytes: dirtyBytes(of: index))
   }
@@ -523,7 +543,10 @@ struct WriteBuffer: Sendable {
     // After a failed commit, `replaced` may contain the very stripes that this commit has repeated.
     let garbage = (replaced + doubtful.values).filter { stored[$0.index]?.version != $0.version }
     let effects = Effects(garbage: Set(garbage))
-    (removedFrom, removed, doubtful, isPostponed) = (nil, [], [:], false)
+    removedFrom = nil
+    removed = []
+    doubtful = [:]
+    isPostponed = false
     commits += 1
     if let first = change.removedFrom { committed = committed.filter { $0.key < first } }
     for index in change.removed { committed[index] = [:] }
@@ -539,7 +562,10 @@ struct WriteBuffer: Sendable {
     // A writer that waits for the mutex may have dropped the privileges meanwhile.
     if change.dropsPrivileges { dropsPrivileges = false }
     let isComplete = uncommittedStripes == 0 && change.size == attributes.size
-    if isComplete { (attributes.storedBytes, lastChange) = (result.storedBytes, nil) }
+    if isComplete {
+      attributes.storedBytes = result.storedBytes
+      lastChange = nil
+    }
     isModified = !isComplete || dropsPrivileges
     update(result)
     return effects

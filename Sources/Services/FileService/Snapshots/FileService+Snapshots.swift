@@ -119,7 +119,8 @@ extension FileService {
   {
     if Task.isCancelled { throw FileOperationError(.interrupted) }
     let (inodes, stripes) = try await read(isBrief: false) { queries throws(DatabaseError) in
-      var (inodes, stripes) = ([InodeNumber](), [StoredStripe]())
+      var inodes = [InodeNumber]()
+      var stripes = [StoredStripe]()
       for inode in try await queries.inodesToPrune(in: table, after: last, maximum: Self.inodesPerPruning)
       where stripes.count < Self.stripesPerEvent {
         inodes.append(inode)

@@ -38,7 +38,10 @@ public struct SnapshotRestorer: Sendable {
   /// The restored inode of each original that has several hard links.
   private let linked = LockedValue<[InodeNumber: InodeNumber]>([:])
 
-  public init(_ service: FileService) { (self.service, files) = (service, service.connect(as: .zero)) }
+  public init(_ service: FileService) {
+    self.service = service
+    files = service.connect(as: .zero)
+  }
 
   /// - Parameter destination: an unused path in an existing directory, or nil to replace the file or tree at
   ///   `path`.
@@ -118,7 +121,8 @@ public struct SnapshotRestorer: Sendable {
   private func backUp() async throws(FileOperationError) -> String {
     let stem = SnapshotSchedule.name("before-restore", at: service.time.wall)
     let taken = Set(try await service.snapshots().map(\.name))
-    var (name, number) = (stem, 0)
+    var name = stem
+    var number = 0
     while taken.contains(name) {
       number += 1
       name = "\(stem).\(number)"
@@ -178,9 +182,8 @@ public struct SnapshotRestorer: Sendable {
         try await self.place(entry.inode.attributes, as: entry.name, in: copy)
       }
       // The hard links of one file are restored in turn, so that all but the first become links.
-      let (wanted, isLinked) = (
-        entries.filter(isRestored), { (entry: StoredEntry) in entry.inode.attributes.hasSeveralNames }
-      )
+      let wanted = entries.filter(isRestored)
+      let isLinked = { (entry: StoredEntry) in entry.inode.attributes.hasSeveralNames }
       subdirectories += try await service.map(wanted.filter { !isLinked($0) }, place).joined()
       for entry in wanted where isLinked(entry) { _ = try await place(entry) }
       progress()

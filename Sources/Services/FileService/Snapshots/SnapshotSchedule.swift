@@ -11,7 +11,9 @@ public struct SnapshotSchedule: Hashable, Sendable {
 
   public init(name: String, every interval: Duration, keep: Int) {
     precondition(interval >= .seconds(1) && keep > 0, "the configuration has checked the schedule")
-    (self.name, self.interval, self.keep) = (name, interval, keep)
+    self.name = name
+    self.interval = interval
+    self.keep = keep
   }
 
   /// Returns the name of the snapshot that is due, if there is one. Intervals are counted from 1970, so that

@@ -206,7 +206,8 @@ extension FileService {
   /// Returns the coding for new stripes of a file: the file's own policy, or else its directory's policy, but
   /// with no less parity than the file has.
   func coding(of inode: StoredInode, isNew: Bool) async throws(FileOperationError) -> StripeCoding {
-    let (number, policies) = (inode.attributes.inode, policyState.withLock { $0.policies })
+    let number = inode.attributes.inode
+    let policies = policyState.withLock { $0.policies }
     var coding = policies.standard
     if !policies.scopes.isEmpty || !isNew {
       let found = try await read { queries throws(DatabaseError) in

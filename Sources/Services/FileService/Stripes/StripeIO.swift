@@ -26,7 +26,9 @@ final class StripeIO: Sendable {
     _ configuration: FileService.Configuration, chunks: ChunkStore, counters: FileCounters,
     time: any TimeSource
   ) {
-    (self.chunks, self.counters, self.time) = (chunks, counters, time)
+    self.chunks = chunks
+    self.counters = counters
+    self.time = time
     cache = ContentCache(bytesMaximum: configuration.cachedBytesMaximum)
     encoding = AsyncSemaphore(permits: configuration.encodedStripesMaximum)
   }

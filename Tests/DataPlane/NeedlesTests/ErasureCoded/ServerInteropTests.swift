@@ -90,19 +90,20 @@ import VolumeProtocol
     }
     var info = volume.info
     var shards = VolumeInfo.ShardConfiguration()
-    (shards.dataShards, shards.parityShards) = (UInt32(data), UInt32(parity))
+    shards.dataShards = UInt32(data)
+    shards.parityShards = UInt32(parity)
     info.shards = shards
     try info.store(theirs.files, at: theirs.paths.path(.info))
     try await withServer(on: theirs.paths.directory.string) { _, calls in
       var request = VolumeServerPb_VolumeEcShardsGenerateRequest()
-      (request.volumeID, request.collection) = (7, "c")
+      request.volumeID = 7
+      request.collection = "c"
       _ = try await calls.volumeEcShardsGenerate(request)
     }
     let made = try await VolumeEncoder(ours.parts, counts: counts).run(volume)
     for shard in 0..<counts.all {
-      let (mine, seaweed) = try (
-        ours.content(ours.paths.shardPath(shard)), theirs.content(theirs.paths.shardPath(shard))
-      )
+      let mine = try ours.content(ours.paths.shardPath(shard))
+      let seaweed = try theirs.content(theirs.paths.shardPath(shard))
       #expect(mine == seaweed, "shard \(shard)")
     }
     #expect(try !theirs.files.exists(theirs.paths.shardPath(counts.all)))
@@ -138,13 +139,17 @@ import VolumeProtocol
     try await withServer(on: folder.path) { server, calls in
       expectAll(server, except: [2, 7])
       var rebuild = VolumeServerPb_VolumeEcShardsRebuildRequest()
-      (rebuild.volumeID, rebuild.collection) = (7, "c")
+      rebuild.volumeID = 7
+      rebuild.collection = "c"
       #expect(try await calls.volumeEcShardsRebuild(rebuild).rebuiltShardIds == [0, 11])
       var mount = VolumeServerPb_VolumeEcShardsMountRequest()
-      (mount.volumeID, mount.collection, mount.shardIds) = (7, "c", [0])
+      mount.volumeID = 7
+      mount.collection = "c"
+      mount.shardIds = [0]
       _ = try await calls.volumeEcShardsMount(mount)
       var decode = VolumeServerPb_VolumeEcShardsToVolumeRequest()
-      (decode.volumeID, decode.collection) = (7, "c")
+      decode.volumeID = 7
+      decode.collection = "c"
       _ = try await calls.volumeEcShardsToVolume(decode)
       var open = VolumeServerPb_VolumeMountRequest()
       open.volumeID = 7

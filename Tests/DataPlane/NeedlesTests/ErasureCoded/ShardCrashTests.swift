@@ -119,7 +119,8 @@ import Testing
   func deletingNeedles(model: CrashModel) async throws {
     let disk = try await prepare(model, inShards: true)
     for run in CrashExplorer(of: disk) {
-      var (deleted, tried): (Set<Int>, Set<Int>) = ([], [])
+      var deleted: Set<Int> = []
+      var tried: Set<Int> = []
       try await run.attempt {
         let volume = try ErasureFixture(run.files).open()
         for id in [1, 3, 4] {

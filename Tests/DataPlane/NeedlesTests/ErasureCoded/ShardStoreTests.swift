@@ -20,7 +20,8 @@ import Testing
     init(disks: [FilePath] = ["/a", "/b"], index: FilePath? = nil) throws {
       let files = SimulatedFileSystem(capacityBytes: 1 << 30)
       fixture = try ErasureFixture(files, directory: disks[0], index: index)
-      (self.disks, self.index) = (disks, index)
+      self.disks = disks
+      self.index = index
       for disk in disks { try files.createDirectories(disk) }
     }
 
@@ -164,7 +165,8 @@ import Testing
     let volume = try volumes.existingVolume(7)
     _ = try await volume.write(needle(1, 10))
     try await store.encode(volume)
-    let (files, old) = (server.files, server.paths(1))
+    let files = server.files
+    let old = server.paths(1)
     var description = volume.info
     description.shards?.encodedAt -= 1
     try description.store(files, at: old.path(.info))

@@ -71,11 +71,16 @@ private struct Client {
   private(set) var lastHeartbeat: MonotonicInstant?
 
   init(instance: String?, topics: [String], pattern: String? = nil) {
-    (self.instance, self.topics, self.pattern) = (instance, topics, pattern)
+    self.instance = instance
+    self.topics = topics
+    self.pattern = pattern
   }
 
   mutating func begin() {
-    (isRunning, epoch, owned, isReported) = (true, 0, [:], false)
+    isRunning = true
+    epoch = 0
+    owned = [:]
+    isReported = false
     if instance != nil { id = "" }
   }
 
@@ -83,15 +88,22 @@ private struct Client {
   mutating func step(_ fixture: inout ConsumerGroupFixture, losesResponse: Bool = false) {
     let isJoining = epoch == 0
     let request = ConsumerGroupHeartbeatRequest {
-      ($0.groupID, $0.memberID, $0.memberEpoch, $0.instanceID) = ("g", id, epoch, instance)
+      $0.groupID = "g"
+      $0.memberID = id
+      $0.memberEpoch = epoch
+      $0.instanceID = instance
       if isJoining || repeatsFields || !isReported {
         $0.topicPartitions = owned.sorted.map { topic, partitions in
-          .init { ($0.topicID, $0.partitions) = (topic, partitions) }
+          .init {
+            $0.topicID = topic
+            $0.partitions = partitions
+          }
         }
       }
       guard isJoining || repeatsFields else { return }
       $0.rebalanceTimeoutMs = 60_000
-      ($0.subscribedTopicNames, $0.subscribedTopicRegex) = (topics, pattern)
+      $0.subscribedTopicNames = topics
+      $0.subscribedTopicRegex = pattern
     }
     do throws(CallFailure) {
       let response = try fixture.send(request)
@@ -99,7 +111,8 @@ private struct Client {
       repeatsFields = losesResponse
       if losesResponse { return }
       isReported = true
-      (id, epoch) = (response.memberID ?? id, response.memberEpoch)
+      id = response.memberID ?? id
+      epoch = response.memberEpoch
       if let assignment = response.assignment {
         let new = PartitionSets(assignment.topicPartitions.map { ($0.topicID, $0.partitions) })
         if new != owned { isReported = false }
@@ -109,7 +122,9 @@ private struct Client {
       #expect(
         [.fencedMemberEpoch, .unknownMemberID, .unreleasedInstanceID, .fencedInstanceID].contains(error.error)
       )
-      (epoch, owned, isReported) = (0, [:], false)
+      epoch = 0
+      owned = [:]
+      isReported = false
       if error.error == .unknownMemberID || error.error == .fencedInstanceID { id = "" }
     }
   }
@@ -119,7 +134,9 @@ private struct Client {
     owned = [:]
     if id.isEmpty || epoch == 0 { return }
     let request = ConsumerGroupHeartbeatRequest {
-      ($0.groupID, $0.memberID, $0.memberEpoch) = ("g", id, comesBack && instance != nil ? -2 : -1)
+      $0.groupID = "g"
+      $0.memberID = id
+      $0.memberEpoch = comesBack && instance != nil ? -2 : -1
     }
     do throws(CallFailure) { _ = try fixture.send(request) } catch {
       #expect(error.error == .unknownMemberID)
@@ -199,7 +216,8 @@ private struct Client {
   @Test func memberThatKeepsPartitionsIsRemoved() throws {
     var fixture = ConsumerGroupFixture()
     fixture.createTopic("a", partitions: 2)
-    var (first, second) = (Client(instance: nil, topics: ["a"]), Client(instance: nil, topics: ["a"]))
+    var first = Client(instance: nil, topics: ["a"])
+    var second = Client(instance: nil, topics: ["a"])
     first.begin()
     second.begin()
     first.step(&fixture)
@@ -209,7 +227,9 @@ private struct Client {
       fixture.now = fixture.now.advanced(by: .seconds(20))
       // It sends heartbeats, but does not confirm that it has given up a partition.
       let heartbeat = ConsumerGroupHeartbeatRequest {
-        ($0.groupID, $0.memberID, $0.memberEpoch) = ("g", first.id, first.epoch)
+        $0.groupID = "g"
+        $0.memberID = first.id
+        $0.memberEpoch = first.epoch
       }
       _ = try? fixture.send(heartbeat)
       fixture.expire()
@@ -289,7 +309,9 @@ private struct Client {
     var group = ConsumerGroup(id: "g", epoch: .max, [], limits: limits)
     func join(_ id: String, _ topics: [String]) throws(CallFailure) -> Int32 {
       let request = ConsumerGroupHeartbeatRequest {
-        ($0.memberID, $0.memberEpoch, $0.rebalanceTimeoutMs) = (id, 0, 1000)
+        $0.memberID = id
+        $0.memberEpoch = 0
+        $0.rebalanceTimeoutMs = 1000
         $0.subscribedTopicNames = topics
       }
       return try group.heartbeat(

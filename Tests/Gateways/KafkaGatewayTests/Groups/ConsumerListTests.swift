@@ -63,7 +63,8 @@ import Testing
     try await KafkaNode.with { node in
       try await node.connect { client in
         let join = JoinGroupRequest(group: "g") {
-          ($0.sessionTimeoutMs, $0.rebalanceTimeoutMs) = (600_000, 600_000)
+          $0.sessionTimeoutMs = 600_000
+          $0.rebalanceTimeoutMs = 600_000
         }
         #expect(try await client.call(join, 3).errorCode == KafkaError.none)
         let list = try await ConsumerList.read(node.log, broker: node.broker)

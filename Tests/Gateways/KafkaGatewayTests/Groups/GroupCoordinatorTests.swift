@@ -39,7 +39,10 @@ import Testing
   private func commit(
     _ offset: Int64, to groups: [String], _ coordinator: GroupCoordinator, _ time: ManualTime
   ) async {
-    let value = OffsetCommitValue { ($0.offset, $0.commitTimestamp) = (offset, time.wall.milliseconds) }
+    let value = OffsetCommitValue {
+      $0.offset = offset
+      $0.commitTimestamp = time.wall.milliseconds
+    }
     for id in groups {
       let error = await coordinator.commit(
         [.init(partition: Self.partition, value: value)], of: id, user: nil)
@@ -50,7 +53,8 @@ import Testing
   private func ids(_ coordinator: GroupCoordinator) -> [String] { coordinator.descriptions().map(\.groupID) }
 
   @Test func offsetsExpireAfterAWeekWithoutMembersAndCommits() async throws {
-    let (folder, time) = (try TemporaryFolder(onDisk: true), ManualTime())
+    let folder = try TemporaryFolder(onDisk: true)
+    let time = ManualTime()
     try await withCoordinator(in: folder, time) { coordinator in
       await commit(1, to: ["old", "active"], coordinator, time)
       time.advance(by: .seconds(4 * 86_400))
@@ -79,7 +83,8 @@ import Testing
 
   /// A record of a generation has the subscriptions and assignments of all members.
   @Test func largeGenerationsAreStored() async throws {
-    let (folder, time) = (try TemporaryFolder(onDisk: true), ManualTime())
+    let folder = try TemporaryFolder(onDisk: true)
+    let time = ManualTime()
     let assignment = ByteBuffer(repeatElement(7, count: 10 << 20))
     try await withCoordinator(in: folder, time) { coordinator in
       coordinator.start()
@@ -92,8 +97,15 @@ import Testing
         time.advance(by: .milliseconds(100))
       }
       let request = SyncGroupRequest {
-        ($0.groupID, $0.memberID, $0.generationID) = ("g", joined.memberID, joined.generationID)
-        $0.assignments = [.init { ($0.memberID, $0.assignment) = (joined.memberID, assignment) }]
+        $0.groupID = "g"
+        $0.memberID = joined.memberID
+        $0.generationID = joined.generationID
+        $0.assignments = [
+          .init {
+            $0.memberID = joined.memberID
+            $0.assignment = assignment
+          }
+        ]
       }
       let synced = await withCheckedContinuation { continuation in
         _ = coordinator.sync(request, user: nil) { continuation.resume(returning: $0) }
@@ -107,7 +119,8 @@ import Testing
   }
 
   @Test func expiredGroupsReturnTheirMemoryAndStoredOnesAreLoadedAboveTheLimit() async throws {
-    let (folder, time) = (try TemporaryFolder(onDisk: true), ManualTime())
+    let folder = try TemporaryFolder(onDisk: true)
+    let time = ManualTime()
     try await withCoordinator(in: folder, time) { await commit(1, to: ["a", "b", "c"], $0, time) }
     try await withCoordinator(in: folder, time, memory: 5000) { coordinator in
       await commit(2, to: ["a", "b", "c"], coordinator, time)

@@ -24,12 +24,14 @@ import Testing
 
   @Test func membersNeedACommonProtocol() throws {
     var fixture = GroupFixture()
-    let (none, untyped) = (fixture.join(protocols: []), fixture.join(type: ""))
+    let none = fixture.join(protocols: [])
+    let untyped = fixture.join(type: "")
     #expect(error(fixture, none) == .inconsistentGroupProtocol)
     #expect(error(fixture, untyped) == .inconsistentGroupProtocol)
     #expect(fixture.group.isEmpty)
     try fixture.stabilize(2, [("range", "a"), ("sticky", "a")])
-    let (other, connect) = (fixture.join(protocols: [("new", "a")]), fixture.join(type: "connect"))
+    let other = fixture.join(protocols: [("new", "a")])
+    let connect = fixture.join(type: "connect")
     #expect(error(fixture, other) == .inconsistentGroupProtocol)
     #expect(error(fixture, connect) == .inconsistentGroupProtocol)
     let changed = fixture.join("m0", protocols: [("new", "a")])
@@ -61,7 +63,8 @@ import Testing
     #expect(fixture.heartbeat("m0", 1) == .unknownMemberID)
     #expect(fixture.leave("m0") == .unknownMemberID)
     try fixture.stabilize(1)
-    let (join, sync) = (fixture.join("other"), fixture.sync("other", 1))
+    let join = fixture.join("other")
+    let sync = fixture.sync("other", 1)
     #expect(error(fixture, join) == .unknownMemberID && error(fixture, sync) == .unknownMemberID)
     #expect(
       fixture.heartbeat("other", 1) == .unknownMemberID && fixture.commit("other", 1) == .unknownMemberID)
@@ -81,7 +84,10 @@ import Testing
     let wrongName = fixture.sync("m0", 1) { $0.protocolName = "sticky" }
     #expect(error(fixture, wrongType) == .inconsistentGroupProtocol)
     #expect(error(fixture, wrongName) == .inconsistentGroupProtocol)
-    let right = fixture.sync("m0", 1) { ($0.protocolType, $0.protocolName) = ("consumer", "range") }
+    let right = fixture.sync("m0", 1) {
+      $0.protocolType = "consumer"
+      $0.protocolName = "range"
+    }
     #expect(error(fixture, right) == KafkaError.none)
   }
 
@@ -116,7 +122,8 @@ import Testing
     // The old one must end.
     #expect(fixture.heartbeat("m1", 1, instance: "y") == .fencedInstanceID)
     #expect(fixture.commit("m1", 1, instance: "y") == .fencedInstanceID)
-    let (oldJoin, oldSync) = (fixture.join("m1", instance: "y"), fixture.sync("m1", 1, instance: "y"))
+    let oldJoin = fixture.join("m1", instance: "y")
+    let oldSync = fixture.sync("m1", 1, instance: "y")
     #expect(fixture.joins[oldJoin]?.errorCode == .fencedInstanceID)
     #expect(fixture.syncs[oldSync]?.errorCode == .fencedInstanceID)
     #expect(fixture.leave("m1", instance: "y") == .fencedInstanceID)
@@ -236,7 +243,8 @@ import Testing
     #expect(fixture.joins[join]?.memberID == "m1")
     fixture.restart()
     #expect(fixture.heartbeat("m1", 1, instance: "x") == .unknownMemberID)
-    let (late, again) = (fixture.join("m1", instance: "x"), fixture.join(instance: "x"))
+    let late = fixture.join("m1", instance: "x")
+    let again = fixture.join(instance: "x")
     #expect(fixture.joins[late]?.errorCode == .unknownMemberID)
     #expect(fixture.joins[again]?.errorCode == KafkaError.none && fixture.joins[again]?.generationID == 1)
     #expect(fixture.heartbeat("m1", 1, instance: "x") == .fencedInstanceID)

@@ -57,7 +57,8 @@ struct SimulatedConsumer {
         id = response.memberID
         phase = .outside
       } else if accepts(response.errorCode) {
-        (id, generation) = (response.memberID, response.generationID)
+        id = response.memberID
+        generation = response.generationID
         let leads = response.leader == id && !response.skipAssignment
         phase = .syncing(
           fixture.sync(id, generation, instance: instance, leads ? assignments(response.members) : [:]))
@@ -122,7 +123,10 @@ struct SimulatedConsumer {
 
   /// Starts again after its end.
   mutating func restart() {
-    (phase, id, generation, partitions) = (.outside, "", -1, [])
+    phase = .outside
+    id = ""
+    generation = -1
+    partitions = []
   }
 
   /// Learns that its connection was cut, and repeats its request.

@@ -20,7 +20,10 @@ import Testing
 
   @Test func aFollowerNamesTheLeaderAndTheBrokersThatAreUp() async throws {
     try await KafkaNode.inCluster(in: formerLeader()) { (node, cluster) async throws in
-      cluster.state.withLock { ($0.brokers.all[2].isConnected, $0.brokers.all[2].isInSync) = (false, false) }
+      cluster.state.withLock {
+        $0.brokers.all[2].isConnected = false
+        $0.brokers.all[2].isInSync = false
+      }
       let metadata = try await node.metadata("t")
       #expect(metadata.brokers.map(\.host) == ["node10", "node20"] && metadata.controllerID == 20)
       let partition = metadata.topics[0].partitions[0]
@@ -41,7 +44,10 @@ import Testing
     try await KafkaNode.inCluster(in: formerLeader()) { (node, cluster) async throws in
       // The leader is named, but does not respond.
       #expect(try await node.metadata("new").topics[0].errorCode == .leaderNotAvailable)
-      cluster.state.withLock { ($0.brokers.leaderID, $0.brokers.all[2].isConnected) = (nil, false) }
+      cluster.state.withLock {
+        $0.brokers.leaderID = nil
+        $0.brokers.all[2].isConnected = false
+      }
       let metadata = try await node.metadata("t", "other", creating: false)
       #expect(metadata.brokers.count == 3 && metadata.controllerID == -1)
       #expect(metadata.topics[0].partitions[0].errorCode == .leaderNotAvailable)
@@ -157,8 +163,15 @@ extension KafkaNode {
     -> CreateTopicsResponse.Topic
   {
     var topic = CreateTopicsRequest.Topic()
-    (topic.name, topic.numPartitions, topic.replicationFactor) = (name, 1, factor)
-    topic.configs = [.init { ($0.name, $0.value) = ("min.insync.replicas", String(inSync)) }]
+    topic.name = name
+    topic.numPartitions = 1
+    topic.replicationFactor = factor
+    topic.configs = [
+      .init {
+        $0.name = "min.insync.replicas"
+        $0.value = String(inSync)
+      }
+    ]
     return try await call(CreateTopicsRequest { $0.topics = [topic] }, 7).topics[0]
   }
 
@@ -177,28 +190,41 @@ extension KafkaNode {
 
   fileprivate func offset(at time: Int64) async throws -> ListOffsetsResponse.Topic.Partition {
     var topic = ListOffsetsRequest.Topic()
-    (topic.name, topic.partitions) = ("t", [.init { $0.timestamp = time }])
+    topic.name = "t"
+    topic.partitions = [.init { $0.timestamp = time }]
     return try await call(ListOffsetsRequest { $0.topics = [topic] }, 7).topics[0].partitions[0]
   }
 
   fileprivate func end(ofEpoch epoch: Int32) async throws -> OffsetForLeaderEpochResponse.Topic.Partition {
     var topic = OffsetForLeaderEpochRequest.Topic()
-    (topic.name, topic.partitions) = ("t", [.init { $0.leaderEpoch = epoch }])
+    topic.name = "t"
+    topic.partitions = [.init { $0.leaderEpoch = epoch }]
     return try await call(OffsetForLeaderEpochRequest { $0.topics = [topic] }, 4).topics[0].partitions[0]
   }
 
   /// The errors of several calls of groups and transactions.
   fileprivate func coordinatorErrors() async throws -> Set<KafkaError> {
     var commit = OffsetCommitRequest.Topic()
-    (commit.name, commit.partitions) = ("t", [.init()])
+    commit.name = "t"
+    commit.partitions = [.init()]
     return try await [
       call(JoinGroupRequest(group: "g"), 5).errorCode,
       call(HeartbeatRequest { $0.groupID = "g" }, 4).errorCode,
       call(OffsetFetchRequest { $0.groupID = "g" }, 7).errorCode,
-      call(OffsetCommitRequest { ($0.groupID, $0.topics) = ("g", [commit]) }, 8).topics[0].partitions[0]
+      call(
+        OffsetCommitRequest {
+          $0.groupID = "g"
+          $0.topics = [commit]
+        }, 8
+      ).topics[0].partitions[0]
         .errorCode,
-      call(InitProducerIdRequest { ($0.transactionalID, $0.transactionTimeoutMs) = ("x", 60_000) }, 4)
-        .errorCode,
+      call(
+        InitProducerIdRequest {
+          $0.transactionalID = "x"
+          $0.transactionTimeoutMs = 60_000
+        }, 4
+      )
+      .errorCode,
       call(EndTxnRequest { $0.transactionalID = "x" }, 3).errorCode,
     ]
   }

@@ -189,7 +189,9 @@ import Testing
           let (_, joined) = try JoinGroupRequest.response(in: try await client.receive(), version: 4)
           #expect(joined.errorCode == KafkaError.none && joined.memberID == response.memberID)
           let sync = SyncGroupRequest {
-            ($0.groupID, $0.memberID, $0.generationID) = ("g\(index)", joined.memberID, 1)
+            $0.groupID = "g\(index)"
+            $0.memberID = joined.memberID
+            $0.generationID = 1
           }
           #expect(try await client.call(sync, 0).errorCode == KafkaError.none)
           let described = try await client.call(DescribeGroupsRequest { $0.groups = ["g\(index)"] }, 0)
@@ -222,7 +224,10 @@ import Testing
   @Test(.timeLimit(.minutes(10)), arguments: [9, 0]) func silentClientsAreDisconnected(sent: Int) async throws
   {
     let time = ManualTime()
-    try await KafkaNode.with({ ($0.time, $0.server.idleTimeout) = (time, .seconds(1)) }) { node in
+    try await KafkaNode.with({
+      $0.time = time
+      $0.server.idleTimeout = .seconds(1)
+    }) { node in
       let isClosed = try await fallSilent(
         after: MetadataRequest().frame(version: 1).slice(from: 0, count: sent), node)
       try await time.advance(by: .milliseconds(999), settling: node.loops)
@@ -234,8 +239,12 @@ import Testing
   }
 
   @Test(.timeLimit(.minutes(10))) func aClientThatWaitsForItsResponseIsNotIdle() async throws {
-    let (time, isSent) = (ManualTime(), LockedValue(false))
-    try await KafkaNode.with({ ($0.time, $0.server.idleTimeout) = (time, .seconds(1)) }) { node in
+    let time = ManualTime()
+    let isSent = LockedValue(false)
+    try await KafkaNode.with({
+      $0.time = time
+      $0.server.idleTimeout = .seconds(1)
+    }) { node in
       try await node.createTopic("t")
       async let response = node.connect { client in
         try await client.send(FetchRequest("t", offset: 0) { $0.maxWaitMs = 600_000 }.frame(version: 4))
@@ -253,7 +262,8 @@ import Testing
   @Test(.timeLimit(.minutes(10))) func clientsThatStopWithinARequestAreDisconnected() async throws {
     let time = ManualTime()
     try await KafkaNode.with({
-      ($0.time, $0.server.stallTimeout) = (time, .seconds(2))
+      $0.time = time
+      $0.server.stallTimeout = .seconds(2)
       $0.server.requestMemoryMaximum = 2 << 20
     }) { node in
       try await node.createTopic("t")

@@ -17,9 +17,8 @@ import Testing
 
   @Test func fetchesShrinkAsUnsentResponsesPileUp() {
     let budget = MemoryBudget(bytesMaximum: 32 << 20)
-    let (slow, other) = (
-      MemoryBudget.Reservation(budget, user: nil), MemoryBudget.Reservation(budget, user: nil)
-    )
+    let slow = MemoryBudget.Reservation(budget, user: nil)
+    let other = MemoryBudget.Reservation(budget, user: nil)
     // The MiB of the slow client, then the limit of the other's fetch and whether it gets another large response.
     for (held, fetch, isAdmitted) in [
       (0, 3, true), (16, 1, true), (24, 0, true), (32, 0, false), (0, 3, true),
@@ -69,14 +68,24 @@ import Testing
   }
 
   @Test func storedTransactionsWithExtremeNumbersAreHarmless() {
-    var stored = TransactionLogValue { ($0.producerID, $0.producerEpoch, $0.timeoutMs) = (1, 0, .max) }
-    (stored.startTimestamp, stored.lastUpdateTimestamp) = (.max, .max)
+    var stored = TransactionLogValue {
+      $0.producerID = 1
+      $0.producerEpoch = 0
+      $0.timeoutMs = .max
+    }
+    stored.startTimestamp = .max
+    stored.lastUpdateTimestamp = .max
     for status in ProducerTransaction.Status.allCases {
       stored.status = status.rawValue
       let transaction = ProducerTransaction(id: "t", stored)
       #expect(transaction?.hasTimedOut(now: 0) == false && transaction?.hasExpired(now: 0) == false)
     }
-    stored.partitions = [.init { ($0.topic, $0.partitionIDs) = ("t", [-1]) }]
+    stored.partitions = [
+      .init {
+        $0.topic = "t"
+        $0.partitionIDs = [-1]
+      }
+    ]
     #expect(ProducerTransaction(id: "t", stored) == nil)
   }
 }

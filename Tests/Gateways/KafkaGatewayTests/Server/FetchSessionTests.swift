@@ -13,13 +13,21 @@ import Testing
     _ id: Int32, _ epoch: Int32, _ offsets: [Int32: Int64] = [:], forgetting forgotten: [Int32] = []
   ) -> FetchRequest {
     FetchRequest("t", offset: 0) { request in
-      (request.sessionID, request.sessionEpoch) = (id, epoch)
+      request.sessionID = id
+      request.sessionEpoch = epoch
       request.topics[0].partitions = offsets.sorted { $0.key < $1.key }.map { partition, offset in
         FetchRequest.Topic.Partition {
-          ($0.partition, $0.fetchOffset, $0.partitionMaxBytes) = (partition, offset, 1 << 20)
+          $0.partition = partition
+          $0.fetchOffset = offset
+          $0.partitionMaxBytes = 1 << 20
         }
       }
-      request.forgottenTopics = [FetchRequest.ForgottenTopic { ($0.name, $0.partitions) = ("t", forgotten) }]
+      request.forgottenTopics = [
+        FetchRequest.ForgottenTopic {
+          $0.name = "t"
+          $0.partitions = forgotten
+        }
+      ]
     }
   }
 
@@ -38,7 +46,8 @@ import Testing
 
   private func run(_ steps: [Step], in slot: inout FetchSessionSlot) {
     for (index, step) in steps.enumerated() {
-      var (request, response) = (step.request, FetchResponse())
+      var request = step.request
+      var response = FetchResponse()
       #expect(slot.complete(&request, version: step.version, for: nil) == step.error, "step \(index)")
       if step.error != .none { continue }
       slot.reduce(&response)
@@ -52,7 +61,8 @@ import Testing
       FetchSession.Key(topicID: FetchRequest.Topic().topicID, name: "t", partition: partition)
     }
     var slot = FetchSessionSlot(MemoryBudget(bytesMaximum: 1 << 20))
-    var (request, response) = (Self.request(0, 0, Self.all(1000)), FetchResponse())
+    var request = Self.request(0, 0, Self.all(1000))
+    var response = FetchResponse()
     #expect(slot.complete(&request, version: 12, for: nil) == .none)
     response.topics = [FetchResponse.Topic { $0.partitions = Array(repeating: .init(), count: 1000) }]
     slot.reduce(&response, resting: Set((0..<1000).map(key)))
@@ -86,9 +96,12 @@ import Testing
   }
 
   @Test func clientsBeyondALimitAreServedWithoutASession() {
-    let (limit, budget) = (FetchSession.partitionsMaximum, MemoryBudget(bytesMaximum: 3 << 20))
-    let (allowed, tooMany) = (Array(0..<Int32(limit)), Array(0...Int32(limit)))
-    var (first, second) = (FetchSessionSlot(budget), FetchSessionSlot(budget))
+    let limit = FetchSession.partitionsMaximum
+    let budget = MemoryBudget(bytesMaximum: 3 << 20)
+    let allowed = Array(0..<Int32(limit))
+    let tooMany = Array(0...Int32(limit))
+    var first = FetchSessionSlot(budget)
+    var second = FetchSessionSlot(budget)
     let largest = Step(request: Self.request(0, 0, Self.all(limit)), partitions: allowed, id: 1)
     run([largest], in: &first)
     run([Step(request: largest.request, partitions: allowed)], in: &second)
@@ -108,7 +121,8 @@ import Testing
         /// Returns the partitions of the response, and those of them that have records.
         func fetch(_ offsets: [Int32: Int64] = [:]) async throws -> [[Int32]] {
           var request = Self.request(min(epoch, 1), epoch, offsets)
-          (request.maxBytes, epoch) = (1, epoch + 1)
+          request.maxBytes = 1
+          epoch = epoch + 1
           let response = try await client.call(request, 12)
           #expect(response.errorCode == KafkaError.none && response.sessionID == 1)
           let found = response.topics.flatMap(\.partitions)

@@ -79,7 +79,10 @@ import Testing
         let response = try await consumer.receive(FetchRequest.self, 11, correlationID: 2)
         #expect(try batches(response.topics[0].partitions[0]) == [[0, 1]])
         // Too few bytes: at the deadline there is what there is.
-        let more = FetchRequest("t", offset: 0) { ($0.minBytes, $0.maxWaitMs) = (1 << 20, 100) }
+        let more = FetchRequest("t", offset: 0) {
+          $0.minBytes = 1 << 20
+          $0.maxWaitMs = 100
+        }
         #expect(try batches(try await consumer.call(more, 11).topics[0].partitions[0]) == [[0, 1]])
       }
     }
@@ -98,7 +101,8 @@ import Testing
         }
         // An error is reported although the other partition has no records yet.
         let both = FetchRequest("t", offset: 1) {
-          ($0.minBytes, $0.maxWaitMs) = (1, 60_000)
+          $0.minBytes = 1
+          $0.maxWaitMs = 60_000
           $0.topics[0].partitions.append(.init { $0.partition = 9 })
         }
         let partitions = try await client.call(both, 11).topics[0].partitions
@@ -130,7 +134,10 @@ import Testing
         }
         let request = FetchRequest("t", offset: 0) {
           $0.topics[0].partitions = (0..<10).map { index in
-            .init { ($0.partition, $0.partitionMaxBytes) = (Int32(index), 1) }
+            .init {
+              $0.partition = Int32(index)
+              $0.partitionMaxBytes = 1
+            }
           }
         }
         var limited = request

@@ -24,7 +24,9 @@ import Testing
         let request = FetchRequest("t", offset: 0) { request in
           request.topics[0].partitions = offsets.enumerated().map { index, offset in
             .init {
-              ($0.partition, $0.fetchOffset, $0.partitionMaxBytes) = (Int32(index), offset.value, 500_000)
+              $0.partition = Int32(index)
+              $0.fetchOffset = offset.value
+              $0.partitionMaxBytes = 500_000
             }
           }
         }
@@ -48,7 +50,8 @@ import Testing
   @Test func rangesAndCopiesArriveInTheirPlacesAcrossSegments() async throws {
     try await KafkaNode.with(in: nil, { $0.server.sendsFiles = true }) { node in
       var settings = TopicSettings()
-      (settings.partitions, settings.segmentBytes) = (4, 1 << 20)
+      settings.partitions = 4
+      settings.segmentBytes = 1 << 20
       let partitions = Array(try await node.log.createTopic(TopicName("t"), settings).partitions)
       for (partition, (batches, bytes)) in zip(
         partitions, [(12, 200_000), (3, 10), (70, 20_000), (5, 130_000)])

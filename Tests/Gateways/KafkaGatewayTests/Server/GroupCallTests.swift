@@ -15,7 +15,11 @@ import Testing
         .init {
           $0.name = topic
           $0.partitions = [
-            .init { ($0.partition, $0.committedOffset, $0.committedMetadata) = (0, 3, metadata) }
+            .init {
+              $0.partition = 0
+              $0.committedOffset = 3
+              $0.committedMetadata = metadata
+            }
           ]
         }
       ]
@@ -153,7 +157,11 @@ import Testing
         }
         #expect(try await state() == ["g consumer CompletingRebalance"])
         _ = try await client.call(
-          SyncGroupRequest { ($0.groupID, $0.memberID, $0.generationID) = ("g", joined.memberID, 1) }, 3)
+          SyncGroupRequest {
+            $0.groupID = "g"
+            $0.memberID = joined.memberID
+            $0.generationID = 1
+          }, 3)
         #expect(try await state() == ["g consumer Stable"])
         let described = try await client.call(DescribeGroupsRequest { $0.groups = ["g", "unknown"] }, 5)
         #expect(described.groups.map(\.groupState) == ["Stable", "Dead"])

@@ -35,7 +35,8 @@ struct KafkaNode: Sendable {
 
   private init(_ folder: String, _ settings: Settings) async throws {
     var loops = EventLoopGroup.Configuration(loops: 2)
-    (loops.name, loops.time) = ("kafka-test", settings.time)
+    loops.name = "kafka-test"
+    loops.time = settings.time
     group = try EventLoopGroup(loops)
     logging = try LoggingPipeline(sink: sink, levels: try LogLevels(parsing: "debug"))
     let logger = logging.logger("kafka")
@@ -104,7 +105,8 @@ struct KafkaNode: Sendable {
   func connect<Result: Sendable>(
     _ body: @escaping @Sendable (inout KafkaClient) async throws -> Result
   ) async throws -> Result {
-    let (loop, address) = (group.next(), SocketAddress.ip(.loopbackV4, port: port))
+    let loop = group.next()
+    let address = SocketAddress.ip(.loopbackV4, port: port)
     return try await loop.run { () async throws in
       var client = KafkaClient(try await loop.connect(to: address))
       return try await body(&client)

@@ -44,7 +44,10 @@ final class ManualCluster: KafkaCluster, ReplicationDelegate {
 
   func elect(epoch: Int32) async throws {
     try await #require(state.withLock { $0.log }).lead(epoch: epoch)
-    state.withLock { ($0.brokers.leaderID, $0.brokers.epoch) = (10, epoch) }
+    state.withLock {
+      $0.brokers.leaderID = 10
+      $0.brokers.epoch = epoch
+    }
   }
 
   func noteProgress(of id: PartitionID) {

@@ -24,14 +24,19 @@ import Testing
       try await node.createTopic("t")
       try await node.connect { client in
         let producer = try await client.call(
-          InitProducerIdRequest { ($0.transactionalID, $0.transactionTimeoutMs) = ("x", 900_000) }, 0)
+          InitProducerIdRequest {
+            $0.transactionalID = "x"
+            $0.transactionTimeoutMs = 900_000
+          }, 0)
         let steps: [(version: Int16, sequence: Int32, KafkaError)] = [
           (11, 0, .invalidTransactionState), (12, 1, .outOfOrderSequenceNumber), (12, 0, .none),
           (12, 1, .none),
         ]
         for (version, sequence, error) in steps {
           let records = batch("\(sequence)") {
-            ($0.producerID, $0.producerEpoch, $0.baseSequence) = (producer.producerID, 0, sequence)
+            $0.producerID = producer.producerID
+            $0.producerEpoch = 0
+            $0.baseSequence = sequence
             $0.attributes.isTransactional = true
           }
           var request = ProduceRequest("t", records)
@@ -113,7 +118,11 @@ import Testing
       ("the largest offset delta", batch("a") { $0.lastOffsetDelta = .max }, .invalidRecord),
       ("records that are not gzip", batch("a") { $0.attributes.compression = .gzip }, .invalidRecord),
       (
-        "a producer without a sequence", batch("a") { ($0.producerID, $0.producerEpoch) = (7, 0) },
+        "a producer without a sequence",
+        batch("a") {
+          $0.producerID = 7
+          $0.producerEpoch = 0
+        },
         .invalidRecord
       ),
       ("17 MiB after decompression", try zeros(17 << 20), .messageTooLarge),

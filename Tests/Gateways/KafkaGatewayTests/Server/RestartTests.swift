@@ -12,12 +12,18 @@ import Testing
     let metadata = String(repeating: "é", count: 2048)
     @Sendable func commit(_ member: String, _ generation: Int32, _ offset: Int64) -> OffsetCommitRequest {
       OffsetCommitRequest {
-        ($0.groupID, $0.memberID, $0.generationID) = ("g", member, generation)
+        $0.groupID = "g"
+        $0.memberID = member
+        $0.generationID = generation
         $0.topics = [
           .init {
             $0.name = "t"
             $0.partitions = [
-              .init { ($0.partition, $0.committedOffset, $0.committedMetadata) = (0, offset, metadata) }
+              .init {
+                $0.partition = 0
+                $0.committedOffset = offset
+                $0.committedMetadata = metadata
+              }
             ]
           }
         ]
@@ -29,8 +35,15 @@ import Testing
         let joined = try await client.call(JoinGroupRequest(group: "g"), 3)
         #expect(joined.errorCode == KafkaError.none && joined.generationID == 1)
         let sync = SyncGroupRequest {
-          ($0.groupID, $0.memberID, $0.generationID) = ("g", joined.memberID, 1)
-          $0.assignments = [.init { ($0.memberID, $0.assignment) = (joined.memberID, ByteBuffer("all")) }]
+          $0.groupID = "g"
+          $0.memberID = joined.memberID
+          $0.generationID = 1
+          $0.assignments = [
+            .init {
+              $0.memberID = joined.memberID
+              $0.assignment = ByteBuffer("all")
+            }
+          ]
         }
         #expect(try await client.call(sync, 3).assignment == ByteBuffer("all"))
         let response = try await client.call(commit(joined.memberID, 1, 5), 7)
@@ -41,7 +54,11 @@ import Testing
     for offset in Int64(5)...7 {
       try await KafkaNode.with(in: folder) { node in
         try await node.connect { client in
-          let heartbeat = HeartbeatRequest { ($0.groupID, $0.memberID, $0.generationID) = ("g", member, 1) }
+          let heartbeat = HeartbeatRequest {
+            $0.groupID = "g"
+            $0.memberID = member
+            $0.generationID = 1
+          }
           #expect(try await client.call(heartbeat, 3).errorCode == KafkaError.none)
           let fetched = try await client.call(
             OffsetFetchRequest {

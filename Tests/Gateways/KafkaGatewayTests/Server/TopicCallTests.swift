@@ -12,7 +12,8 @@ import Testing
       $0.topics = [
         .init {
           $0.name = name
-          ($0.numPartitions, $0.replicationFactor) = (1, 1)
+          $0.numPartitions = 1
+          $0.replicationFactor = 1
           $0.configs = configs.map { name, value in
             .init {
               $0.name = name

@@ -28,7 +28,8 @@ import Testing
     ("cleanup.policy", "delete,compact"),
   ])
   func valueIsReportedBackUntilItIsDeleted(name: String, value: String) throws {
-    let (config, defaults) = (try #require(TopicConfig.byName[name]), TopicSettings())
+    let config = try #require(TopicConfig.byName[name])
+    let defaults = TopicSettings()
     let changed = try settings([name: value])
     #expect(config.value(in: changed) == value && config.source(in: changed, defaults: defaults) == .topic)
     let deleted = try settings([name: nil], of: changed)

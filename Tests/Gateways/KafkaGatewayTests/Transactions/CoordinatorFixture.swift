@@ -43,7 +43,9 @@ final class CoordinatorFixture {
   private init(_ loops: EventLoopGroup, _ time: ManualTime, memory: Int) async throws {
     var configuration = KafkaBroker.Configuration()
     configuration.coordinatorMemoryMaximum = memory
-    (self.loops, self.time, self.configuration) = (loops, time, configuration)
+    self.loops = loops
+    self.time = time
+    self.configuration = configuration
     (log, broker) = try await Self.open(files, configuration, loops, time)
     var settings = TopicSettings()
     settings.partitions = 2
@@ -93,7 +95,8 @@ final class CoordinatorFixture {
   {
     let request = InitProducerIdRequest {
       $0.transactionTimeoutMs = timeoutMs
-      ($0.producerID, $0.producerEpoch) = (former?.id ?? -1, former?.epoch ?? -1)
+      $0.producerID = former?.id ?? -1
+      $0.producerEpoch = former?.epoch ?? -1
     }
     return await transactions.initProducer(request, id: id, user: nil, on: 0).map {
       Producer(id: $0.producerID, epoch: $0.epoch)
@@ -128,7 +131,9 @@ final class CoordinatorFixture {
   {
     let topic = try log.topic(TopicName("t"))
     let value = OffsetCommitValue {
-      ($0.offset, $0.commitTimestamp, $0.topicID) = (offset, time.wall.milliseconds, topic.id)
+      $0.offset = offset
+      $0.commitTimestamp = time.wall.milliseconds
+      $0.topicID = topic.id
     }
     let commits = [
       GroupCoordinator.Commit(partition: TopicPartition(topic: "t", partition: index), value: value)

@@ -33,7 +33,10 @@ import Testing
     let status: ProducerTransaction.Status
 
     init(_ name: String, _ steps: [Step], gives committed: [String], _ status: ProducerTransaction.Status) {
-      (testDescription, self.steps, self.committed, self.status) = (name, steps, committed, status)
+      testDescription = name
+      self.steps = steps
+      self.committed = committed
+      self.status = status
     }
   }
 
@@ -221,7 +224,8 @@ import Testing
   @Test func theCommitInTheLastEpochGivesANewProducerID() async throws {
     try await CoordinatorFixture.with { fixture in
       var producer = try await fixture.initProducer().get()
-      (producer.epoch, producer.version) = (.max - 1, .two)
+      producer.epoch = .max - 1
+      producer.version = .two
       var stored = try #require(fixture.state).stored
       stored.producerEpoch = producer.epoch
       try await fixture.restart { try await store(ProducerTransaction(id: "id", stored), in: fixture) }

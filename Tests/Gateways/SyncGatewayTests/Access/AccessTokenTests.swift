@@ -281,7 +281,10 @@ import TokenTestKit
     let extracted = HMAC<SHA256>.code(of: key.readable, key: salt.readable)
     let mailbox = extracted.withBytes { HMAC<SHA256>.code(of: info.readable, key: $0).description }
     #expect(mailbox == "d8fda6ab8e9a558bc370af92204c413b9c3cea58fecad8dba284d8c0faed3c07")
-    let call = CreateInvitationCall { ($0.mailbox, $0.payload) = (mailbox, "sealed") }
+    let call = CreateInvitationCall {
+      $0.mailbox = mailbox
+      $0.payload = "sealed"
+    }
     #expect(throws: Never.self) { try call.check() }
   }
 }

@@ -256,9 +256,8 @@ struct Peer {
   private let id = PeerKeyID("https://a.example.com/.well-known/jwks.json#one")
 
   @Test func opensKeyWithSameNameAndKEKOnly() throws {
-    let (seal, key) = (
-      try KeyEncryptionKey(SecretBytes(randomCount: KeyEncryptionKey.byteCount)), try Ed25519.PrivateKey()
-    )
+    let seal = try KeyEncryptionKey(SecretBytes(randomCount: KeyEncryptionKey.byteCount))
+    let key = try Ed25519.PrivateKey()
     let sealed = try seal.seal(key, named: id)
     #expect(try seal.open(sealed, named: id) == key)
     #expect(try seal.seal(key, named: id) != sealed)

@@ -34,7 +34,8 @@ import Testing
 
   @Test func acceptsCurrentAndPreviousKey() {
     let token = tokens.token(for: peer, space: space, now: 1000)
-    let (old, new) = (SecretBytes(utf8: "secret-1"), SecretBytes(utf8: "secret-2"))
+    let old = SecretBytes(utf8: "secret-1")
+    let new = SecretBytes(utf8: "secret-2")
     #expect(throws: SubscribeTokenError.invalid) {
       try SubscribeTokens(secret: new).check(token, from: peer, now: 1000)
     }

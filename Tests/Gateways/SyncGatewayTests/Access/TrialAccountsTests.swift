@@ -290,7 +290,8 @@ extension Base64 {
       return String(decoding: [UInt8](bytes), as: UTF8.self)
     }
     for run in CrashExplorer(of: SimulatedFileSystem(model: .hostile)) {
-      var (users, keys): ([String], String?) = ([], nil)
+      var users: [String] = []
+      var keys: String? = nil
       try await run.attempt {
         let handler = try await open(run.files)
         keys = try await page(handler, "/accounts/.well-known/jwks.json")

@@ -138,7 +138,8 @@ import TokenTestKit
 
   @Test func revocationAppliesToEverySpelling() throws {
     let token = try root.gives("/space/admin", to: bearer)
-    let (id, other) = (UCANIdentifier(of: token), try twin(of: token))
+    let id = UCANIdentifier(of: token)
+    let other = try twin(of: token)
     #expect(try other != token && twin(of: other) == token)
     for text in [other, try bearer.gives("/space/read", to: bearer, proofs: [other])] {
       #expect(try refusal(text) == nil)
@@ -241,9 +242,9 @@ import TokenTestKit
   }
 
   @Test func acceptsTokensOfOtherImplementation() throws {
-    let (root, delegate, bearer) = try (
-      Holder(Vectors.root), Holder(Vectors.delegate), Holder(Vectors.bearer)
-    )
+    let root = try Holder(Vectors.root)
+    let delegate = try Holder(Vectors.delegate)
+    let bearer = try Holder(Vectors.bearer)
     func check(
       _ holder: Holder, _ permission: SpacePermission, in space: String = Vectors.space,
       of owner: Holder? = nil,

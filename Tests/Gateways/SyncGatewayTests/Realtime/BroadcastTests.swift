@@ -14,7 +14,12 @@ import Testing
   static func push(_ bytes: Int = 10, to space: SpaceID = space) -> PushCall {
     PushCall { call in
       call.space = space.description
-      call.changes = [.init { ($0.id, $0.blob) = ("r", .filled(bytes)) }]
+      call.changes = [
+        .init {
+          $0.id = "r"
+          $0.blob = .filled(bytes)
+        }
+      ]
     }
   }
 
@@ -47,9 +52,8 @@ import Testing
 
   @Test func notificationsEndWithSubscription() async throws {
     try await RealtimeFixture.withServer { fixture in
-      let (pusher, other) = (
-        try await fixture.connect(user: "a"), try await fixture.connect(user: "b", [Self.space])
-      )
+      let pusher = try await fixture.connect(user: "a")
+      let other = try await fixture.connect(user: "b", [Self.space])
       _ = try await pusher.call(Self.push())
       #expect(try await other.next(RecordsNotification.self)?.cursor == 1)
       // The same space id in another form.
@@ -87,9 +91,8 @@ import Testing
     async throws
   {
     try await RealtimeFixture.withServer({ $0.connection.outputFrames = 8 }) { fixture in
-      let (pusher, reader) = (
-        try await fixture.connect(user: "a"), try await fixture.connect(user: "b", [Self.space])
-      )
+      let pusher = try await fixture.connect(user: "a")
+      let reader = try await fixture.connect(user: "b", [Self.space])
       // A client that stops reading, with a small receive buffer.
       let gate = Latch()
       let slow = try await fixture.connect(user: "c", [Self.space], reading: gate)
@@ -110,14 +113,20 @@ import Testing
 
   @Test func largePullIsNoSlowConsumer() async throws {
     try await RealtimeFixture.withServer { fixture in
-      let (pusher, puller) = (
-        try await fixture.connect(user: "a"), try await fixture.connect(user: "b", [Self.space])
-      )
+      let pusher = try await fixture.connect(user: "a")
+      let puller = try await fixture.connect(user: "b", [Self.space])
       // The result exceeds the queue and the socket buffers, so the response always waits for its reader.
       try await puller.send(
         .request(
           id: "pull",
-          PullCall { $0.spaces = [.init { ($0.id, $0.since) = (Self.space.description, 4_000) }] }))
+          PullCall {
+            $0.spaces = [
+              .init {
+                $0.id = Self.space.description
+                $0.since = 4_000
+              }
+            ]
+          }))
       for _ in 0..<20 { _ = try await pusher.call(Self.push()) }
       #expect(try await puller.response(to: "pull").result(of: PullCall.self).chunks == 4_000)
       for cursor in 1...20 {
@@ -135,14 +144,17 @@ import Testing
     try await RealtimeFixture.withServer { fixture in
       let client = try await fixture.connect(user: "a", [Self.space])
       let notification = RecordsNotification {
-        ($0.space, $0.previous, $0.cursor) = (Self.space.description, 4, 5)
+        $0.space = Self.space.description
+        $0.previous = 4
+        $0.cursor = 5
         $0.records = [.init { $0.blob = .filled(SyncLimits.frameBytesMaximum) }]
       }
       fixture.hub.broadcast(notification, in: Self.space)
       let records = try await client.next(RecordsNotification.self)
       #expect(records?.previous == 5 && records?.cursor == 5 && records?.records == [])
       let entries = MembershipNotification {
-        ($0.space, $0.cursor) = (Self.space.description, 6)
+        $0.space = Self.space.description
+        $0.cursor = 6
         $0.entries = [.init { $0.payload = .filled(SyncLimits.frameBytesMaximum) }]
       }
       fixture.hub.broadcast(entries, in: Self.space)
@@ -155,11 +167,10 @@ import Testing
     async throws
   {
     try await RealtimeFixture.withServer(loops: 1, { $0.waitingBroadcasts = 3 }) { fixture in
-      let (one, two) = (
-        try await fixture.connect(user: "a", [Self.space]),
-        try await fixture.connect(user: "b", [.numbered(2)])
-      )
-      let (hub, loop) = (fixture.hub, fixture.loops[0])
+      let one = try await fixture.connect(user: "a", [Self.space])
+      let two = try await fixture.connect(user: "b", [.numbered(2)])
+      let hub = fixture.hub
+      let loop = fixture.loops[0]
       let notification = RevocationNotification { $0.space = Self.space.description }
       // On the loop itself, which sends no notification before this task ends.
       await loop.run {
@@ -187,7 +198,8 @@ import Testing
 
   @Test func announcesInvitationsToMailboxAfterDelay() async throws {
     try await RealtimeFixture.withServer { fixture in
-      let (sender, owner) = (try await fixture.connect(user: "a"), try await fixture.connect(user: "b"))
+      let sender = try await fixture.connect(user: "a")
+      let owner = try await fixture.connect(user: "b")
       for _ in 0..<2 { _ = try await sender.call(CreateInvitationCall { $0.mailbox = "b" }) }
       try await fixture.advance(by: .milliseconds(999))
       try await owner.send(.request(id: "early", PullCall()))

@@ -25,7 +25,8 @@ import Testing
   }
 
   private func run(_ steps: [Step]) {
-    var (pulls, now) = (CollectionPulls(), Self.at(0))
+    var pulls = CollectionPulls()
+    var now = Self.at(0)
     for (number, step) in steps.enumerated() {
       switch step {
       case .pull(let since, let cursor, let bytes, let hasFailed):

@@ -166,7 +166,10 @@ import Testing
   }
 
   @Test func limitsFrameRate() {
-    let change = { (limits: inout ConnectionLimits) in (limits.rate.burst, limits.rate.perSecond) = (10, 2) }
+    let change = { (limits: inout ConnectionLimits) in
+      limits.rate.burst = 10
+      limits.rate.perSecond = 2
+    }
     var machine = Self.open(change)
     // The token was the first frame.
     for _ in 0..<9 { #expect(machine.received(.keepaliveFrame, now: Self.start) == .wait) }

@@ -41,7 +41,8 @@ import Testing
 
   @Test func rejectsInvalidTokensWithReason() async throws {
     try await RealtimeFixture.withServer { fixture in
-      let (stranger, issuer) = (try UserTokenIssuer(), fixture.issuer)
+      let stranger = try UserTokenIssuer()
+      let issuer = fixture.issuer
       let refusals: [(ByteBuffer, String)] = [
         (.request(id: "1", PullCall()), "first frame must be an auth notification"),
         (.keepaliveFrame, "invalid auth frame"),
@@ -142,9 +143,8 @@ import Testing
   @Test func notificationsKeepTheirOrderAmongCalls() async throws {
     try await RealtimeFixture.withServer { fixture in
       let space = SpaceID.numbered(1)
-      let (one, two) = (
-        try await fixture.connect(user: "a", [space]), try await fixture.connect(user: "b", [space])
-      )
+      let one = try await fixture.connect(user: "a", [space])
+      let two = try await fixture.connect(user: "b", [space])
       try await one.send(.request(id: "begun", ListRecordKeysCall()))
       try await waitUntil { fixture.calls.callLatch.waiting > 0 }
       try await one.send(.notification(SendEventNotification { $0.space = space.description }))
@@ -266,7 +266,8 @@ import Testing
 
   @Test func drainFinishesCallsAndClosesConnections() async throws {
     try await RealtimeFixture.withServer { fixture in
-      let (busy, idle) = (try await fixture.connect(user: "a"), try await fixture.connect(user: "b"))
+      let busy = try await fixture.connect(user: "a")
+      let idle = try await fixture.connect(user: "b")
       try await busy.send(.request(id: "begun", ListRecordKeysCall()))
       try await waitUntil { fixture.calls.callLatch.waiting > 0 }
       try await busy.send(.request(id: "late", PullCall()))

@@ -21,7 +21,9 @@ final class FakeSpaces: ClientCalls, PeerCalls {
   let checkedTokens = LockedValue(0)
 
   init(_ issuer: UserTokenIssuer, _ hub: ConnectionHub, time: any TimeSource) {
-    (self.issuer, self.hub, self.time) = (issuer, hub, time)
+    self.issuer = issuer
+    self.hub = hub
+    self.time = time
   }
 
   func identity(of token: String) async throws(AccessTokenError) -> Identity {
@@ -82,7 +84,8 @@ final class FakeSpaces: ClientCalls, PeerCalls {
     return SubscribeResult { result in
       result.spaces = zip(call.spaces, spaces).map { entry, space in
         SubscribeResult.Space {
-          ($0.id, $0.cursor) = (entry.id, SpaceCursor(cursors.withLock { $0[space] ?? 0 }))
+          $0.id = entry.id
+          $0.cursor = SpaceCursor(cursors.withLock { $0[space] ?? 0 })
           if entry.presence == true { $0.peers = connection.peers(in: [space])[space] }
         }
       }
@@ -99,15 +102,24 @@ final class FakeSpaces: ClientCalls, PeerCalls {
       let cursor = SpaceCursor((cursors[space] ?? 0) + 1)
       cursors[space] = cursor.value
       let notification = RecordsNotification {
-        ($0.space, $0.previous, $0.cursor) = (space.description, SpaceCursor(cursor.value - 1), cursor)
+        $0.space = space.description
+        $0.previous = SpaceCursor(cursor.value - 1)
+        $0.cursor = cursor
         $0.records = call.changes.map { change in
-          SyncRecord { ($0.id, $0.blob, $0.cursor) = (change.id, change.blob, cursor) }
+          SyncRecord {
+            $0.id = change.id
+            $0.blob = change.blob
+            $0.cursor = cursor
+          }
         }
       }
       hub.broadcast(notification, in: space, except: connection.id)
       return cursor
     }
-    return PushResult { ($0.isOK, $0.cursor) = (true, cursor) }
+    return PushResult {
+      $0.isOK = true
+      $0.cursor = cursor
+    }
   }
 
   /// Returns `since` records of a kilobyte each.
@@ -116,7 +128,9 @@ final class FakeSpaces: ClientCalls, PeerCalls {
       for number in 0..<space.since.value {
         try await chunks.send(
           PulledRecord {
-            ($0.space, $0.record.id, $0.record.cursor) = (space.id, "\(number)", SpaceCursor(number))
+            $0.space = space.id
+            $0.record.id = "\(number)"
+            $0.record.cursor = SpaceCursor(number)
             $0.record.blob = .filled(1000)
           })
       }

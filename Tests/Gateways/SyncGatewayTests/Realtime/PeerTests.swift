@@ -57,7 +57,8 @@ import Testing
 
   @Test func limitsSubscriptionsPerPeer() async throws {
     try await RealtimeFixture.withServer({ $0.peers.spaces = 1 }) { fixture in
-      let (peer, domain) = (try await fixture.connect(Self.path), try #require(RealtimeFixture.peer))
+      let peer = try await fixture.connect(Self.path)
+      let domain = try #require(RealtimeFixture.peer)
       _ = try await peer.call(.subscribing(to: [.numbered(1)]))
       // A repeated subscription is not counted.
       _ = try await peer.call(.subscribing(to: [.numbered(1)]))
@@ -76,9 +77,8 @@ import Testing
 
   @Test func peerNotificationsReachLocalSubscribers() async throws {
     try await RealtimeFixture.withServer { fixture in
-      let (client, peer) = (
-        try await fixture.connect(user: "a", [.numbered(1)]), try await fixture.connect(Self.path)
-      )
+      let client = try await fixture.connect(user: "a", [.numbered(1)])
+      let peer = try await fixture.connect(Self.path)
       try await peer.send(
         .notification(RevocationNotification { $0.space = SpaceID.numbered(1).description }))
       #expect(try await client.next(RevocationNotification.self)?.reason == "ucan_revoked")

@@ -33,7 +33,10 @@ import Testing
     #expect(Set(peers.keys) == Set(spaces.prefix(31)))
     var result = SubscribeResult()
     result.spaces = spaces.map { space in
-      SubscribeResult.Space { ($0.id, $0.peers) = (space.description, peers[space]) }
+      SubscribeResult.Space {
+        $0.id = space.description
+        $0.peers = peers[space]
+      }
     }
     #expect(ByteBuffer.response(id: "1", result).count <= SyncLimits.frameBytesMaximum)
   }

@@ -14,22 +14,23 @@ import WebSocket
   private static func presence(_ bytes: Int = 3) -> ByteBuffer {
     .notification(
       SetPresenceNotification {
-        ($0.space, $0.data) = (space.description, .filled(bytes))
+        $0.space = space.description
+        $0.data = .filled(bytes)
       })
   }
 
   private static func event(_ bytes: Int) -> ByteBuffer {
     .notification(
       SendEventNotification {
-        ($0.space, $0.data) = (space.description, .filled(bytes))
+        $0.space = space.description
+        $0.data = .filled(bytes)
       })
   }
 
   @Test func announcesPresenceToSubscribers() async throws {
     try await RealtimeFixture.withServer { fixture in
-      let (one, two) = (
-        try await fixture.connect(user: "a", [Self.space]), try await fixture.connect(user: "b", [Self.space])
-      )
+      let one = try await fixture.connect(user: "a", [Self.space])
+      let two = try await fixture.connect(user: "b", [Self.space])
       try await one.send(Self.presence())
       let notification = try #require(try await two.next(PresenceNotification.self))
       #expect(
@@ -47,9 +48,8 @@ import WebSocket
   @Test(arguments: 0..<3)
   func announcesDeparturesByPseudonym(_ departure: Int) async throws {
     try await RealtimeFixture.withServer { fixture in
-      let (one, two) = (
-        try await fixture.connect(user: "a", [Self.space]), try await fixture.connect(user: "b", [Self.space])
-      )
+      let one = try await fixture.connect(user: "a", [Self.space])
+      let two = try await fixture.connect(user: "b", [Self.space])
       try await one.send(Self.presence())
       let notification = try #require(try await two.next(PresenceNotification.self))
       switch departure {
@@ -67,9 +67,8 @@ import WebSocket
     async throws
   {
     try await RealtimeFixture.withServer { fixture in
-      let (one, two) = (
-        try await fixture.connect(user: "a", [Self.space]), try await fixture.connect(user: "b", [Self.space])
-      )
+      let one = try await fixture.connect(user: "a", [Self.space])
+      let two = try await fixture.connect(user: "b", [Self.space])
       let stranger = try await fixture.connect(user: "c")
       for frame in [Self.presence(), Self.event(1)] { try await stranger.send(frame) }
       _ = try await stranger.call(PullCall())
@@ -81,9 +80,8 @@ import WebSocket
 
   @Test func announcesExpiredPresence() async throws {
     try await RealtimeFixture.withServer { fixture in
-      let (one, two) = (
-        try await fixture.connect(user: "a", [Self.space]), try await fixture.connect(user: "b", [Self.space])
-      )
+      let one = try await fixture.connect(user: "a", [Self.space])
+      let two = try await fixture.connect(user: "b", [Self.space])
       try await one.send(Self.presence())
       #expect(try await two.next(PresenceNotification.self) != nil)
       for client in [one, two] {

@@ -44,7 +44,12 @@ import WebSocket
     let client = try await fixture.connect(user: "a")
     let call = PushCall {
       $0.space = "\(SpaceID(.zero))"
-      $0.changes = [PushCall.Change { ($0.id, $0.expectedCursor) = ("\(UUID(high: 1, low: 2))", cursor) }]
+      $0.changes = [
+        PushCall.Change {
+          $0.id = "\(UUID(high: 1, low: 2))"
+          $0.expectedCursor = cursor
+        }
+      ]
     }
     try await client.send(.request(id: "rpc-7-m9x1k2ab", call))
     let result = try await client.response(to: "rpc-7-m9x1k2ab").result(of: PushCall.self)

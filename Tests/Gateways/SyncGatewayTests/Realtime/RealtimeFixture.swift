@@ -34,9 +34,12 @@ struct RealtimeFixture: Sendable {
   ) async throws {
     let time = ManualTime()
     var server = EventLoopGroup.Configuration(loops: loops)
-    (server.poolThreads, server.name, server.time) = (1, "server", time)
+    server.poolThreads = 1
+    server.name = "server"
+    server.time = time
     var clients = EventLoopGroup.Configuration(loops: 1)
-    (clients.poolThreads, clients.name) = (1, "client")
+    clients.poolThreads = 1
+    clients.name = "client"
     let groups = (server: try EventLoopGroup(server), clients: try EventLoopGroup(clients))
     var configuration = ConnectionHub.Configuration()
     change(&configuration)
@@ -130,7 +133,10 @@ extension SyncCall where Self == SubscribeCall {
   static func subscribing(to spaces: [SpaceID], presence: Bool? = nil) -> SubscribeCall {
     SubscribeCall { call in
       call.spaces = spaces.map { space in
-        SubscribeCall.Space { ($0.id, $0.presence) = (space.description, presence) }
+        SubscribeCall.Space {
+          $0.id = space.description
+          $0.presence = presence
+        }
       }
     }
   }

@@ -16,8 +16,10 @@ import Testing
 
   @Test func listsMembersOfSpace() {
     var index = SubscriptionIndex<Int>()
-    let (space, other) = (SpaceID.numbered(1), SpaceID.numbered(2))
-    let (one, two) = (index.add(), index.add())
+    let space = SpaceID.numbered(1)
+    let other = SpaceID.numbered(2)
+    let one = index.add()
+    let two = index.add()
     #expect(members(index, space) == [])
     #expect(index.subscribe(one, 1, to: space) == .only)
     #expect(index.subscribe(one, 1, to: space) == .none)
@@ -32,7 +34,8 @@ import Testing
 
   @Test func removedMemberIsInNoList() {
     var index = SubscriptionIndex<Int>()
-    let (one, two) = (index.add(), index.add())
+    let one = index.add()
+    let two = index.add()
     for number in 1...3 { _ = index.subscribe(one, 1, to: .numbered(number)) }
     _ = index.subscribe(two, 2, to: .numbered(2))
     #expect(index.count == 2 && index.subscriptions(of: one) == 3)
@@ -81,7 +84,8 @@ import Testing
 
   @Test func limitsConnectionsPerMailbox() {
     var table = MailboxTable<Connection>(connectionsMaximum: 1)
-    let (one, two) = (Connection(), Connection())
+    let one = Connection()
+    let two = Connection()
     #expect(table.add(one, to: "a") == true)
     #expect(!table.add(two, to: "a") && table.add(two, to: "b"))
     #expect(table.remove(one, from: "a") && !table.remove(one, from: "a"))

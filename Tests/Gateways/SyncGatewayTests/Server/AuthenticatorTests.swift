@@ -50,7 +50,8 @@ import TokenTestKit
     var loops = EventLoopGroup.Configuration(loops: 1)
     loops.poolThreads = 1
     let group = try EventLoopGroup(loops)
-    let (metrics, time) = (MetricRegistry(), ManualTime())
+    let metrics = MetricRegistry()
+    let time = ManualTime()
     // The issuer's URL contains the port, which is known once the server listens.
     let publisher = Publisher(nil)
     let server = try HTTPServer(
@@ -100,7 +101,8 @@ import TokenTestKit
 
   @Test func usesCachedKeysWhileIssuerIsUnavailable() async throws {
     var timing = IssuerKeyCache.Timing()
-    (timing.freshFor, timing.fetchInterval) = (.milliseconds(10), .zero)
+    timing.freshFor = .milliseconds(10)
+    timing.fetchInterval = .zero
     try await withServer(timing: timing) { fixture in
       let token = try fixture.issuer.token(expires: Self.end)
       #expect(await fixture.refusal(of: token) == nil)

@@ -52,14 +52,16 @@ import Testing
   private func frame(_ entry: SpaceEntry) -> ByteBuffer {
     guard case .record(let record) = entry else { return ByteBuffer() }
     var chunk = PulledRecord()
-    (chunk.space, chunk.record) = (Self.name, SyncRecord(record))
+    chunk.space = Self.name
+    chunk.record = SyncRecord(record)
     return .chunk(id: "7", chunk)
   }
 
   /// The frames of all entries, encoded one by one.
   private func expected(_ sync: DomainService<SyncDomain>, since: SpaceCursor) async throws -> [ByteBuffer] {
     try await sync.read { tables throws(DatabaseError) in
-      var (entries, position): ([SpaceEntry], EntryPosition?) = ([], .after(since))
+      var entries: [SpaceEntry] = []
+      var position: EntryPosition? = .after(since)
       while let from = position {
         let page = try await SyncQueries(tables).entries(
           of: Self.space, from: from, includesDeleted: since != 0)

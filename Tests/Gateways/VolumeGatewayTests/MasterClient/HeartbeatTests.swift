@@ -89,7 +89,8 @@ import VolumeProtocol
 
   @Test func groupsChangesOfOneKindInOrder() {
     let machine = HeartbeatStateMachine(server, to: master)
-    let (one, two) = (volume(1).short, volume(2).short)
+    let one = volume(1).short
+    let two = volume(2).short
     let deltaHeartbeats = machine.deltaHeartbeats(for: [
       .volumeMounted(one), .volumeMounted(two), .volumeUnmounted(one), .volumeMounted(one), .state(.init()),
     ])
@@ -101,8 +102,12 @@ import VolumeProtocol
 
   @Test func reportsShardChangesAtOnceAndFullListPeriodically() {
     var machine = HeartbeatStateMachine(server, to: master)
-    var (one, two) = (MasterPb_VolumeEcShardInformationMessage(), MasterPb_VolumeEcShardInformationMessage())
-    (one.id, one.ecIndexBits, two.id, two.ecIndexBits) = (1, 1, 1, 2)
+    var one = MasterPb_VolumeEcShardInformationMessage()
+    var two = MasterPb_VolumeEcShardInformationMessage()
+    one.id = 1
+    one.ecIndexBits = 1
+    two.id = 1
+    two.ecIndexBits = 2
     let deltaHeartbeats = machine.deltaHeartbeats(for: [
       .shardMounted(one), .shardMounted(two), .shardUnmounted(one), .volumeMounted(volume(1).short),
     ])
@@ -128,13 +133,21 @@ import VolumeProtocol
     let cases: [(MasterPb_HeartbeatResponse, HeartbeatStateMachine.Reaction)] = [
       (response { _ in }, .goOn(.init(volumeBytesMaximum: 5))),
       (
-        response { ($0.volumeSizeLimit, $0.preallocate) = (7, true) },
+        response {
+          $0.volumeSizeLimit = 7
+          $0.preallocate = true
+        },
         .goOn(.init(volumeBytesMaximum: 7, preallocates: true))
       ),
       (response { $0.leader = "127.0.0.1:9333.19333" }, .goOn(.init(volumeBytesMaximum: 5))),
       (response { $0.leader = "nonsense" }, .goOn(.init(volumeBytesMaximum: 5))),
       (response { $0.leader = "127.0.0.1:9334" }, .redirect(ServerAddress("127.0.0.1:9334")!)),
-      (response { ($0.leader, $0.duplicatedUuids) = ("127.0.0.1:9334", ["a"]) }, .duplicate(["a"])),
+      (
+        response {
+          $0.leader = "127.0.0.1:9334"
+          $0.duplicatedUuids = ["a"]
+        }, .duplicate(["a"])
+      ),
     ]
     for (response, reaction) in cases { #expect(machine.receive(response, rules: rules) == reaction) }
   }

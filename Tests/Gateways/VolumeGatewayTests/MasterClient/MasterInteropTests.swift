@@ -27,7 +27,9 @@ import VolumeProtocol
 
   private static func volume(_ id: UInt32) -> MasterPb_VolumeInformationMessage {
     var volume = MasterPb_VolumeInformationMessage()
-    (volume.id, volume.size, volume.version) = (id, 8, 3)
+    volume.id = id
+    volume.size = 8
+    volume.version = 3
     return volume
   }
 

@@ -20,7 +20,9 @@ private final class Jobs: Sendable {
 
   init(_ log: EventLog) async throws {
     self.log = log
-    (topic, name, letters) = (try TopicName("jobs"), try ConsumerName("billing"), try TopicName("letters"))
+    topic = try TopicName("jobs")
+    name = try ConsumerName("billing")
+    letters = try TopicName("letters")
     _ = try await log.topic(topic, creating: TopicSettings())
     health.state = .ready
   }
@@ -155,7 +157,8 @@ private struct Refusal: ConsumerError, CustomStringConvertible {
 
   @Test func batchesAreLimited() async throws {
     try await withJobs { jobs in
-      let (maximum, sizes) = (TopicSource.recordsMaximum, LockedValue<[Int]>([]))
+      let maximum = TopicSource.recordsMaximum
+      let sizes = LockedValue<[Int]>([])
       for count in [maximum, 1] {
         try await jobs.partition().append(Array(repeating: Record("a"), count: count))
       }
@@ -170,7 +173,8 @@ private struct Refusal: ConsumerError, CustomStringConvertible {
 
   @Test func aFailureRepeatsTheBatchAndDegradesTheHealth() async throws {
     try await withJobs { jobs in
-      let (isBroken, attempts) = (LockedValue(true), Counter())
+      let isBroken = LockedValue(true)
+      let attempts = Counter()
       try await jobs.append("a", "b")
       try await jobs.run { _ in
         attempts.increment()
@@ -220,9 +224,11 @@ private struct Refusal: ConsumerError, CustomStringConvertible {
   ])
   func retriesIsolateTheFaultyMessage(messages: String, applied: [String], letters: [String]) async throws {
     try await withJobs { jobs in
-      let (consumer, texts) = (jobs.consumer(), messages.split(separator: " ").map(String.init))
+      let consumer = jobs.consumer()
+      let texts = messages.split(separator: " ").map(String.init)
       let task = Task {
-        var (done, hasFailed) = ([String](), false)
+        var done = [String]()
+        var hasFailed = false
         try await consumer.retry("applying", with: texts[...], record: { Record($0) }) { part in
           if part.contains(where: { $0.hasPrefix("!") }) { throw Refusal(isPermanent: true) }
           if part.contains(where: { $0.hasPrefix("?") }) && !hasFailed {
@@ -275,7 +281,8 @@ private struct Refusal: ConsumerError, CustomStringConvertible {
 
   @Test func thePositionAfterAFailureIsStoredAtOnce() async throws {
     try await withJobs { jobs in
-      let (consumer, attempts) = (jobs.consumer(), Counter())
+      let consumer = jobs.consumer()
+      let attempts = Counter()
       try await jobs.append("a")
       let task = Task {
         await consumer.runAttempts { attempt in

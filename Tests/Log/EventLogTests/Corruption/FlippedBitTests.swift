@@ -53,7 +53,8 @@ struct FlippedBitTests {
   }
 
   private func scrub(_ log: EventLog) async throws -> [Int] {
-    var (scrubber, steps) = (LogScrubber(log), [Int]())
+    var scrubber = LogScrubber(log)
+    var steps = [Int]()
     while let bytes = try await scrubber.step(bytesMaximum: 2000) { steps.append(bytes) }
     return steps
   }
@@ -88,7 +89,8 @@ struct FlippedBitTests {
     // The first and the last batch of a sealed and of the active segment, an indexed one, and others.
     for offset in TestLength.isLong ? Array(0..<Self.count) : [6, 10, 11, 22, 25, 29] {
       for bit in TestLength.isLong ? Array(0..<64) : [0, 2, 6, 63] {
-        let (files, (path, position)) = (intact.copy(), batches[Int(offset)])
+        let files = intact.copy()
+        let (path, position) = batches[Int(offset)]
         let comment: Comment = "bit \(bit) of offset \(offset)"
         try files.flipBit(bit % 8, in: path, at: position + 7 - bit / 8)
         try await withPartition(on: files) { partition, _ in
@@ -266,7 +268,8 @@ struct FlippedBitTests {
 
   @Test func withoutHighWatermarkValidBatchesAreNotTruncated() async throws {
     let files = SimulatedFileSystem()
-    let (fixture, name) = (try LogFixture(files), try TopicName("events"))
+    let fixture = try LogFixture(files)
+    let name = try TopicName("events")
     let directory = try await fixture.withLog { log in
       let partition = try await log.createTopic(name, smallSegments()).partitions[0]
       for text in ["damaged", "valid"] { try await partition.append(Record(text)) }

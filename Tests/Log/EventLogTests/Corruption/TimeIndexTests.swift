@@ -60,7 +60,8 @@ struct TimeIndexTests {
   }
 
   @Test func appendsDoNotContinueFromADamagedEntry() async throws {
-    let (fixture, id) = (try LogFixture(), BarePartition.id)
+    let fixture = try LogFixture()
+    let id = BarePartition.id
     let directory = try await fixture.withLog { log in
       let partition = try await log.createTopic(id.topic).partitions[0]
       try await partition.append(Record("latest", timestamp: 0x1100))

@@ -137,10 +137,14 @@ struct TopicListTests {
     let copyPath: FilePath = "/log/orders-0/topic"
     let oldCopy = try await fixture.withLog { log in
       var settings = smallSegments()
-      (settings.cleanup, settings.retentionBytes) = (cleanup, 0)
+      settings.cleanup = cleanup
+      settings.retentionBytes = 0
       let partition = try await log.createTopic(orders, settings).partitions[0]
       let oldCopy = try files.contents(of: copyPath, bytesMaximum: 4096)
-      try await log.alterTopic(orders) { ($0.cleanup, $0.retentionBytes) = (.delete, nil) }
+      try await log.alterTopic(orders) {
+        $0.cleanup = .delete
+        $0.retentionBytes = nil
+      }
       for _ in 0..<10 { try await partition.append(Record(String(repeating: "x", count: 900), key: "same")) }
       return oldCopy
     }
@@ -392,7 +396,8 @@ struct TopicListTests {
   @Test(arguments: [false, true], [ErrorNumber.noSpace, .tooManyOpenFiles])
   func failedChangeLeavesNothingThatStopsTheStart(creates: Bool, _ number: ErrorNumber) async throws {
     try await fill(orders)
-    let (before, after) = (2, creates ? 5 : 4)
+    let before = 2
+    let after = creates ? 5 : 4
     let step = TestLength.isLong ? 1 : 5
     for call in stride(from: TestSeed.number(in: 1...step), to: .max, by: step) {
       let disk = files.copy()

@@ -133,7 +133,8 @@ import Testing
 
   @Test(arguments: [ErrorNumber.inputOutput, .noSpace])
   func `a failed write or sync loses no acknowledged record`(number: ErrorNumber) async throws {
-    let (start, step) = (try await disk(partitions: 3), TestLength.isLong ? 1 : 8)
+    let start = try await disk(partitions: 3)
+    let step = TestLength.isLong ? 1 : 8
     for call in stride(from: TestSeed.number(in: 1...step), to: 200, by: step) {
       let files = start.afterCrash(.everything)
       var acknowledged: [[String]] = [[], [], []]
@@ -273,7 +274,8 @@ import Testing
     try record.store(in: "/log", files: files)
     #expect(throws: LogError.self) { try LogDirectory(path: "/log", files: files) }
     var configuration = EventLog.Configuration(path: "/log")
-    (configuration.isReplicated, configuration.isOnlyCopy) = (true, true)
+    configuration.isReplicated = true
+    configuration.isOnlyCopy = true
     let error = await #expect(throws: LogError.self) {
       try await EventLog.open(configuration, files: files, pool: pool, time: ManualTime()).close()
     }

@@ -61,7 +61,8 @@ struct InspectorTests {
   /// A power cut can leave any earlier content in `durable-end`, and invalid data after the last batch that was synced.
   @Test(arguments: [0, 1, 150, 299], [false, true])
   func withoutWriterShowsWhatTheNextStartKeeps(highWatermark: Int64, isTorn: Bool) async throws {
-    let (running, id) = (SimulatedFileSystem(), PartitionID(try TopicName("events"), 0))
+    let running = SimulatedFileSystem()
+    let id = PartitionID(try TopicName("events"), 0)
     let files = try await LogFixture(running).withLog { log in
       let partition = try await log.createTopic(id.topic, smallSegments(16384)).partitions[0]
       for index in 0..<300 { try await partition.append(Record("value \(index)")) }
@@ -82,7 +83,8 @@ struct InspectorTests {
   }
 
   @Test func directoryOfAnOpenLogDoesNotReadTheTopicList() async throws {
-    let (files, name) = (SimulatedFileSystem(), try TopicName("events"))
+    let files = SimulatedFileSystem()
+    let name = try TopicName("events")
     try await LogFixture(files).withLog { log in
       try await log.createTopic(name).partitions[0].append(Record("value"))
       let rule = files.faults.add(FaultRule(.fail(.inputOutput), on: [.list], of: .suffix("__varve-0")))

@@ -95,7 +95,8 @@ import Testing
       Void
   ) async throws {
     let clock = SyncClock()
-    let (isShut, gate) = (LockedValue(true), ThreadSemaphore())
+    let isShut = LockedValue(true)
+    let gate = ThreadSemaphore()
     let files = FaultyFileSystem(
       wrapping: SimulatedFileSystem(), random: SeededRandom(seed: 1),
       delay: { _ in

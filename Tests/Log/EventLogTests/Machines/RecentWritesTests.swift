@@ -36,7 +36,8 @@ import Testing
 
   @Test func theOldestBoundariesAreForgottenAtTheLimit() {
     var writes = RecentWrites()
-    let (limit, now) = (Int64(RecentWrites.boundariesMaximum), Self.second(0))
+    let limit = Int64(RecentWrites.boundariesMaximum)
+    let now = Self.second(0)
     for offset in 0...limit {
       #expect(offset < 2 || writes.run(from: 0, before: limit, bytes: 1...1, now: now) != nil)
       writes.add(.init(offset: offset, segment: 0, position: Int(offset), time: now))

@@ -62,7 +62,9 @@ struct ReaderInteropTests {
         header.attributes.isLogAppendTime = index % 5 == 0
         guard index % 3 == 0 else { return }
         header.attributes.isTransactional = index % 2 == 0
-        (header.producerID, header.producerEpoch, header.baseSequence) = (77, 3, .max - 1)
+        header.producerID = 77
+        header.producerEpoch = 3
+        header.baseSequence = .max - 1
       }
     }
     // Large batches: many records, and one large record.
@@ -124,7 +126,8 @@ struct ReaderInteropTests {
       """, arguments: ["\(compression.rawValue)"], input: [])
     try #require(lines.count == 2 * 42)
     for index in stride(from: 0, to: lines.count, by: 2) {
-      let (bytes, description) = (try Hex.decode(lines[index]), lines[index + 1])
+      let bytes = try Hex.decode(lines[index])
+      let description = lines[index + 1]
       let theirs = try RecordBatch(validating: bytes)
       #expect(theirs.header.attributes.compression == compression)
       let isSame = try describe(theirs) == description
@@ -132,8 +135,11 @@ struct ReaderInteropTests {
       if compression == .none {
         let header = theirs.header
         let ours = try makeBatch(theirs.contents(), baseTimestamp: header.baseTimestamp) { ours in
-          (ours.leaderEpoch, ours.attributes, ours.producerID) = (0, header.attributes, header.producerID)
-          (ours.producerEpoch, ours.baseSequence) = (header.producerEpoch, header.baseSequence)
+          ours.leaderEpoch = 0
+          ours.attributes = header.attributes
+          ours.producerID = header.producerID
+          ours.producerEpoch = header.producerEpoch
+          ours.baseSequence = header.baseSequence
         }
         #expect(ours.bytes == theirs.bytes)
       }
@@ -143,9 +149,10 @@ struct ReaderInteropTests {
   @Test func kafkaPythonReadsOurControlRecords() throws {
     let batches = try [ControlRecord.Kind.abort, .commit].map { kind in
       try makeBatch([ControlRecord(kind, coordinatorEpoch: 4).record()]) {
-        ($0.attributes.isControl, $0.attributes.isTransactional, $0.producerID, $0.producerEpoch) = (
-          true, true, 9, 1
-        )
+        $0.attributes.isControl = true
+        $0.attributes.isTransactional = true
+        $0.producerID = 9
+        $0.producerEpoch = 1
       }
     }
     let lines = try peer(

@@ -72,17 +72,22 @@ import Testing
     InvalidHeader("negative delta", phrase: "last offset delta -1") { $0.lastOffsetDelta = -1 },
     InvalidHeader("last offset overflows", phrase: "overflows") { $0.baseOffset = .max - 1_000 },
     InvalidHeader("next offset overflows", phrase: "overflows") {
-      ($0.baseOffset, $0.lastOffsetDelta, $0.recordCount) = (.max, 0, 0)
+      $0.baseOffset = .max
+      $0.lastOffsetDelta = 0
+      $0.recordCount = 0
     },
     InvalidHeader("producer id", phrase: "producer id -2") { $0.producerID = -2 },
     InvalidHeader("producer epoch", phrase: "producer epoch -2") { $0.producerEpoch = -2 },
     InvalidHeader("sequence", phrase: "base sequence -2") { $0.baseSequence = -2 },
     InvalidHeader("negative count", phrase: "-1 records") { $0.recordCount = -1 },
     InvalidHeader("more records than offsets", phrase: "4 records") {
-      ($0.recordCount, $0.lastOffsetDelta) = (4, 2)
+      $0.recordCount = 4
+      $0.lastOffsetDelta = 2
     },
     InvalidHeader("more records than fit", phrase: "8 records in 104 bytes") {
-      ($0.recordCount, $0.batchLength, $0.attributes) = (8, 49 + 55, BatchAttributes())
+      $0.recordCount = 8
+      $0.batchLength = 49 + 55
+      $0.attributes = BatchAttributes()
     },
   ]
 
@@ -100,7 +105,9 @@ import Testing
 
   @Test func acceptsAsManyRecordsAsFit() throws {
     var header = Self.sample
-    (header.recordCount, header.batchLength, header.attributes) = (8, 49 + 56, BatchAttributes())
+    header.recordCount = 8
+    header.batchLength = 49 + 56
+    header.attributes = BatchAttributes()
     #expect(try RecordBatchHeader(parsing: header.bytes) == header)
   }
 
@@ -138,11 +145,15 @@ import Testing
     #expect(BatchAttributes(isLogAppendTime: true).rawValue == 8)
     #expect(BatchAttributes(isTransactional: true, isControl: true).rawValue == 0x30)
     var attributes = BatchAttributes(rawValue: 0xff80)
-    (attributes.hasDeleteHorizon, attributes.compression) = (true, .zstd)
+    attributes.hasDeleteHorizon = true
+    attributes.compression = .zstd
     #expect(attributes.rawValue == 0xffc4)
     #expect(!attributes.isControl && !attributes.isTransactional && !attributes.isLogAppendTime)
-    (attributes.isControl, attributes.isTransactional, attributes.isLogAppendTime) = (true, true, true)
-    (attributes.hasDeleteHorizon, attributes.compression) = (false, Compression.none)
+    attributes.isControl = true
+    attributes.isTransactional = true
+    attributes.isLogAppendTime = true
+    attributes.hasDeleteHorizon = false
+    attributes.compression = Compression.none
     #expect(attributes.rawValue == 0xffb8)
   }
 

@@ -91,9 +91,10 @@ import Testing
     ])
   func roundTrip(control: ControlRecord) throws {
     let batch = try makeBatch([control.record()]) {
-      ($0.attributes.isControl, $0.attributes.isTransactional, $0.producerID, $0.producerEpoch) = (
-        true, true, 9, 1
-      )
+      $0.attributes.isControl = true
+      $0.attributes.isTransactional = true
+      $0.producerID = 9
+      $0.producerEpoch = 1
     }
     let record = try #require(try RecordBatch(validating: batch.bytes).records().first?.record)
     #expect(try parse(record.key, record.value) == control)
@@ -111,7 +112,8 @@ import Testing
       ("00000000", "0000000000", "5 bytes"), ("00000000", "800000000000", "its value has version -32768"),
     ] as [(String?, String?, String)])
   func rejectsMalformedRecords(key: String?, value: String?, reason: String) throws {
-    let (key, value) = (try key.map { try ByteBuffer(hex: $0) }, try value.map { try ByteBuffer(hex: $0) })
+    let key = try key.map { try ByteBuffer(hex: $0) }
+    let value = try value.map { try ByteBuffer(hex: $0) }
     let error = #expect(throws: RecordError.self) { try parse(key, value) }
     #expect(error?.description.contains(reason) == true, "\(String(describing: error))")
   }

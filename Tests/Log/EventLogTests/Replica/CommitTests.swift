@@ -22,9 +22,8 @@ struct ReplicaCommitTests {
   @Test func recordIsNeitherAcknowledgedNorVisibleBeforeItsCommit() async throws {
     try await withReplicas { leader, follower in
       leader.holdCommits()
-      let (first, second) = (
-        try await leader.events.begin(Record("a")), try await leader.events.begin(Record("b"))
-      )
+      let first = try await leader.events.begin(Record("a"))
+      let second = try await leader.events.begin(Record("b"))
       try await follower.copy(from: leader)
       #expect(follower.acknowledged[ReplicaNode.events] == 2)
       #expect(first.isWaiting && second.isWaiting)
@@ -42,7 +41,8 @@ struct ReplicaCommitTests {
   @Test func callerThatNeedsNoSyncWaitsForTheCommit() async throws {
     try await withReplicas { leader, _ in
       leader.holdCommits()
-      let (partition, isReported) = (try leader.events, LockedValue(false))
+      let partition = try leader.events
+      let isReported = LockedValue(false)
       async let receipt = partition.append([Record("a")], waitsForSync: false) {
         isReported.withLock { $0 = true }
       }
@@ -120,7 +120,8 @@ struct ReplicaCommitTests {
       for _ in 0..<8 {
         appends.append(try await leader.events.begin(Record(String(repeating: "v", count: 900))))
       }
-      let (log, end) = (leader.log, leader.log.topicList.progress.end)
+      let log = leader.log
+      let end = leader.log.topicList.progress.end
       let creation = Task { try await log.createTopic(.test("other")) }
       try await waitUntil { log.topicList.progress.end > end }
       try await leader.close()
@@ -174,7 +175,8 @@ struct ReplicaCommitTests {
       try await leader.restart()
       try await leader.lead(epoch: 4)
       try await leader.fill(2)
-      let (epochs, path) = (try leader.events.progress.epochs, ReplicaNode.path)
+      let epochs = try leader.events.progress.epochs
+      let path = ReplicaNode.path
       try await leader.restart { try leader.files.removeDurably(path / LogEpochs.fileName) }
       #expect(try leader.events.progress.epochs == epochs && epochs.entries.count == 2)
     }

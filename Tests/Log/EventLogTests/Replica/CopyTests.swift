@@ -71,7 +71,10 @@ struct ReplicaCopyTests {
       let cursor = FollowerCursor(try leader.events, at: 0, purgedEnd: 0)
       try await leader.fill(20)
       try await leader.compact(leader.events, purging: true)
-      try await leader.log.alterTopic(Self.name) { ($0.cleanup, $0.retentionBytes) = (.delete, 0) }
+      try await leader.log.alterTopic(Self.name) {
+        $0.cleanup = .delete
+        $0.retentionBytes = 0
+      }
       try await leader.log.applyRetention()
       #expect(try leader.texts.count == 20 && cursor.position == 0)
     }
@@ -96,7 +99,8 @@ struct ReplicaCopyTests {
 
   @Test func copiesAcceptedGapsWhileAReaderFollows() async throws {
     try await withReplicas(on: diskWithGaps()) { leader, follower in
-      var (reader, offsets): (BatchReader?, [Int64]) = (nil, [])
+      var reader: BatchReader? = nil
+      var offsets: [Int64] = []
       try await follower.copy(from: leader) {
         if reader == nil && follower.log.hasTopic(Self.name) {
           reader = try follower.events.reader(from: .beginning)
@@ -119,7 +123,8 @@ struct ReplicaCopyTests {
       try await old.log.commit(ConsumerName("search"), ReplicaNode.events, position: 1)
       try await other.copy(from: old)
       old.holdCommits()
-      let (log, end) = (old.log, old.log.topicList.progress.end)
+      let log = old.log
+      let end = old.log.topicList.progress.end
       let request = Task {
         switch change {
         case .creation: try await log.createTopic(.test("other"))

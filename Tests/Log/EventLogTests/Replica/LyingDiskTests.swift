@@ -13,7 +13,8 @@ import Testing
     _ harm: (SegmentDirectory, Int) throws -> Void, _ check: (Partition, [VerificationIssue]) throws -> Void
   ) async throws {
     try await withPool(threads: 2, queueLimit: 64) { pool in
-      let (files, configuration) = (SimulatedFileSystem(), EventLog.Configuration(path: ReplicaNode.path))
+      let files = SimulatedFileSystem()
+      let configuration = EventLog.Configuration(path: ReplicaNode.path)
       var log = try await EventLog.open(configuration, files: files, pool: pool)
       let partition = try await log.createTopic(ReplicaNode.events.topic).partitions[0]
       for _ in 0..<20 { try await partition.append(Record(String(repeating: "v", count: 700))) }
@@ -55,7 +56,8 @@ import Testing
   @Test func readersGetTheEpochOfTheHistoryInPlaceOfADamagedOne() async throws {
     try await withReplicas { leader, _ in
       try await leader.fill(3)
-      let (before, path) = (try leader.events.batches(), try leader.events.directory.log(0))
+      let before = try leader.events.batches()
+      let path = try leader.events.directory.log(0)
       try leader.files.flipBit(2, in: path, at: before[0].count + 15)
       #expect(try leader.events.batches() == before)
     }
@@ -104,7 +106,8 @@ import Testing
       try await leader.log.createTopic(.test("deleted")).partitions[0].append(Record("gone"))
       try await leader.log.deleteTopic(.test("deleted"))
       try await leader.fill(2)
-      let (older, path) = (leader.files.afterCrash(.everything), try leader.events.directory.path)
+      let older = leader.files.afterCrash(.everything)
+      let path = try leader.events.directory.path
       try await leader.fill(2)
       for _ in 1...2 {
         if !isKilled { await leader.log.keepStanding() }
@@ -141,7 +144,8 @@ import Testing
     try await withReplicas { leader, follower in
       try await leader.fill(40)
       try await follower.copy(from: leader)
-      let (source, partition) = (try leader.events, try follower.events)
+      let source = try leader.events
+      let partition = try follower.events
       let batches = try source.batches()
       try follower.files.flipBit(in: partition.directory.log(0), at: batches[0].count + 100)
       let rebuild = try SegmentRebuild(segment: 0, of: partition, from: [{ try await source.copy(of: $0) }])
@@ -157,7 +161,8 @@ import Testing
       try await withReplicas(compactedSegments()) { leader, follower in
         try await leader.fill(40, keys: 25)
         try await follower.copy(from: leader)
-        let (source, partition) = (try leader.events, try follower.events)
+        let source = try leader.events
+        let partition = try follower.events
         try await (isOwnCompacted ? follower : leader).compact(
           isOwnCompacted ? partition : source, purging: false)
         for segment in partition.table.segments.dropLast() {
@@ -177,7 +182,8 @@ import Testing
   @Test func aTopicWaitsForOneShareOfAnotherAtMost() {
     final class Item {}
     var turns = TopicTurns<Item>()
-    let (wide, bystander) = ((0..<20).map { _ in Item() }, Item())
+    let wide = (0..<20).map { _ in Item() }
+    let bystander = Item()
     for item in wide + wide { turns.add(item, of: .test("wide")) }
     turns.add(bystander, of: .test("other"))
     #expect(turns.nextRound().elementsEqual(wide.prefix(8) + [bystander], by: ===))

@@ -74,9 +74,8 @@ struct ReplicaCrashTests {
     try await closing([node]) {
       #expect(node.log.partitions.allSatisfy { $0.status == .open }, "\(survivor)")
       for (id, end) in acknowledged {
-        let (own, epochs) = (
-          try node.log.partition(id).progress, try leader.log.partition(id).progress.epochs
-        )
+        let own = try node.log.partition(id).progress
+        let epochs = try leader.log.partition(id).progress.epochs
         #expect(
           own.end >= end && own.end <= epochs.end(of: own.lastEpoch, before: .max), "\(id): \(survivor)")
       }

@@ -30,7 +30,9 @@ final class ReplicaNode {
       try ReplicaRecord(adopting: Self.path, cluster: .zero, generation: .zero, files: files)
         .store(in: Self.path, files: files)
     }
-    (self.files, self.time, self.pool) = (files, time, pool)
+    self.files = files
+    self.time = time
+    self.pool = pool
     log = try await Self.open(files, time, pool)
   }
 
@@ -39,7 +41,8 @@ final class ReplicaNode {
     -> EventLog
   {
     var configuration = EventLog.Configuration(path: path)
-    (configuration.isReplicated, configuration.compactionKeysMaximum) = (true, 1000)
+    configuration.isReplicated = true
+    configuration.compactionKeysMaximum = 1000
     if try files.exists(memory) { configuration.memory = memory }
     return try await EventLog.open(configuration, files: files, pool: pool, time: time)
   }
@@ -149,7 +152,8 @@ final class ReplicaNode {
   /// Truncates or empties the copy of a partition. Returns nil if the log has to be opened again for that.
   private func begin(_ source: Partition) async throws -> FollowerCursor? {
     let partition = try log.partition(source.id)
-    let (own, leader) = (partition.progress, source.progress)
+    let own = partition.progress
+    let leader = source.progress
     let shared = min(own.end, leader.epochs.end(of: own.lastEpoch, before: leader.end))
     if shared >= leader.first && max(shared, own.purgedEnd) >= leader.purgedEnd {
       try await partition.truncate(to: shared)
@@ -215,7 +219,8 @@ func withReplicas(
   _ settings: TopicSettings = smallSegments(), on disk: SimulatedFileSystem? = nil,
   _ body: (_ leader: ReplicaNode, _ follower: ReplicaNode) async throws -> Void
 ) async throws {
-  let (time, pool) = (ManualTime(), try BlockingPool(name: "replicas", threads: 2, queueLimit: 64))
+  let time = ManualTime()
+  let pool = try BlockingPool(name: "replicas", threads: 2, queueLimit: 64)
   let leader = try await ReplicaNode(disk ?? SimulatedFileSystem(time: time), time: time, pool: pool)
   let follower = try await ReplicaNode(SimulatedFileSystem(time: time), time: time, pool: pool)
   try await closing([leader, follower]) {
@@ -265,7 +270,8 @@ extension Partition {
       if case .appended(let receipt) = outcome { pending.outcome.withLock { $0 = .success(receipt) } }
       if case .failed(let error) = outcome { pending.outcome.withLock { $0 = .failure(error) } }
     }
-    let (wall, now) = (shared.time.wall.milliseconds, shared.time.monotonic)
+    let wall = shared.time.wall.milliseconds
+    let now = shared.time.monotonic
     let result = [record].withUnsafeBufferPointer { records in
       queue.withLock { $0.append(records, options, waiter: completion, wall: wall, now: now) }
     }
@@ -293,7 +299,8 @@ extension Partition {
   func batches() throws -> [ByteBuffer] {
     var options = BatchReader.Options()
     options.controlBatches = true
-    var (reader, found) = (try reader(from: .beginning, options: options), [ByteBuffer]())
+    var reader = try reader(from: .beginning, options: options)
+    var found = [ByteBuffer]()
     while let batch = try reader.next() { found.append(batch.bytes) }
     return found
   }

@@ -85,7 +85,8 @@ struct ReplicaToolsTests {
       try await leader.fill(20)
       leader.holdCommits()
       try await leader.events.begin(Record("uncommitted"))
-      let (directory, before) = (try leader.events.directory, try leader.events.progress)
+      let directory = try leader.events.directory
+      let before = try leader.events.progress
       let id = leader.log.replica?.replica
       try await leader.restart { () async throws in
         #expect(try PartitionRepair(leader.directory.partition(Self.events)).run().isEmpty)
@@ -109,7 +110,8 @@ struct ReplicaToolsTests {
     try await withReplicas { leader, follower in
       try await leader.fill(20)
       try await follower.copy(from: leader)
-      let (path, id) = (try follower.events.directory.path, follower.log.replica?.replica)
+      let path = try follower.events.directory.path
+      let id = follower.log.replica?.replica
       try await follower.restart {
         try follower.files.removeTree(path)
         try follower.directory.createMissing([Self.events])

@@ -99,7 +99,8 @@ struct RecordDeletionTests {
 
   @Test(arguments: [Int64(1), 2])
   func `a journal gets a new segment only when all its entries are deleted`(start: Int64) async throws {
-    let (fixture, name) = (try LogFixture(), try Self.name.journal)
+    let fixture = try LogFixture()
+    let name = try Self.name.journal
     try await TestKit.withLog(fixture.open(completeTopics: [name.text])) { log in
       let partition = try await log.createTopic(name).partitions[0]
       try await partition.append([Record("a"), Record("b")])

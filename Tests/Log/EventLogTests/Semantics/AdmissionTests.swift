@@ -21,11 +21,35 @@ import Testing
   @Test(arguments: Compression.allCases)
   func refusesBatchesWhoseHeaderIsFalse(compression: Compression) async throws {
     let changes: [(String, (inout RecordBatchHeader) -> Void)] = [
-      ("more records", { ($0.recordCount, $0.lastOffsetDelta) = (4, 3) }),
-      ("fewer records", { ($0.recordCount, $0.lastOffsetDelta) = (2, 1) }),
-      ("the most records", { ($0.recordCount, $0.lastOffsetDelta) = (.max, .max - 1) }),
+      (
+        "more records",
+        {
+          $0.recordCount = 4
+          $0.lastOffsetDelta = 3
+        }
+      ),
+      (
+        "fewer records",
+        {
+          $0.recordCount = 2
+          $0.lastOffsetDelta = 1
+        }
+      ),
+      (
+        "the most records",
+        {
+          $0.recordCount = .max
+          $0.lastOffsetDelta = .max - 1
+        }
+      ),
       ("the most offsets", { $0.lastOffsetDelta = .max }),
-      ("no records", { ($0.recordCount, $0.lastOffsetDelta) = (0, -1) }),
+      (
+        "no records",
+        {
+          $0.recordCount = 0
+          $0.lastOffsetDelta = -1
+        }
+      ),
       ("another compression", { $0.attributes.compression = compression == .gzip ? .zstd : .gzip }),
       ("a producer without an epoch", { $0.producerID = 7 }),
       ("a transaction without a producer", { $0.attributes.isTransactional = true }),
@@ -115,7 +139,8 @@ import Testing
     }
     let large = Record(String(repeating: "v", count: 5000), timestamp: 10)
     var segment = try makeBatch(Self.records, compression: .gzip) {
-      ($0.recordCount, $0.lastOffsetDelta) = (.max, .max - 1)
+      $0.recordCount = .max
+      $0.lastOffsetDelta = .max - 1
     }.bytes
     let end = Int64(Int32.max) + Int64(recordsAfter)
     for offset in Int64(Int32.max)..<end {

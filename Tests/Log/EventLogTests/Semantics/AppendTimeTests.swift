@@ -34,7 +34,8 @@ struct AppendTimeTests {
   }
 
   @Test func stampedBatchKeepsRecordsAndHasRightChecksum() throws {
-    let (first, second) = (String(repeating: "a", count: 200), String(repeating: "b", count: 200))
+    let first = String(repeating: "a", count: 200)
+    let second = String(repeating: "b", count: 200)
     let batch = try makeBatch(
       [Record(first, timestamp: 10), Record(second, timestamp: 20)], compression: .lz4)
     let stamped = try RecordBatch(validating: batch.stamped(at: 99).bytes)

@@ -97,7 +97,8 @@ import Testing
   }
 
   @Test func snapshotOfLaterRecordsIsNotBelieved() async throws {
-    let (fixture, topic) = (try LogFixture(), try TopicName("events"))
+    let fixture = try LogFixture()
+    let topic = try TopicName("events")
     let steps = [
       Step(sequence: 0, count: 2, outcome: .stored(0)), Step(sequence: 2, count: 5, outcome: .stored(2)),
     ]
@@ -149,7 +150,9 @@ import Testing
       var header = RecordBatchHeader(
         baseOffset: offset, leaderEpoch: 0, lastOffsetDelta: count - 1, baseTimestamp: 0, maxTimestamp: 0,
         recordCount: count)
-      (header.producerID, header.producerEpoch, header.baseSequence) = (7, 0, sequence)
+      header.producerID = 7
+      header.producerEpoch = 0
+      header.baseSequence = sequence
       return header
     }
     table.note(header(.max - 1, count: 4, at: 100))
@@ -174,7 +177,9 @@ import Testing
     for id in Int64(0)..<21 {
       var header = RecordBatchHeader(
         baseOffset: id, leaderEpoch: 0, lastOffsetDelta: 0, baseTimestamp: 0, maxTimestamp: 0, recordCount: 1)
-      (header.producerID, header.producerEpoch, header.baseSequence) = (id, 0, 0)
+      header.producerID = id
+      header.producerEpoch = 0
+      header.baseSequence = 0
       table.note(header)
     }
     #expect(Set(table.entries.keys) == Set(Int64(2)..<21))

@@ -96,7 +96,9 @@ import Testing
   @Test(arguments: [1, 2]) func aBatchOfAnEndedTransactionHasNoDuplicates(count: Int) async throws {
     func batch(count: Int, sequence: Int32) throws -> RecordBatch {
       try makeBatch((0..<count).map { Record("\($0)") }) { header in
-        (header.producerID, header.producerEpoch, header.baseSequence) = (7, 0, sequence)
+        header.producerID = 7
+        header.producerEpoch = 0
+        header.baseSequence = sequence
         header.attributes.isTransactional = true
       }
     }
@@ -145,7 +147,8 @@ import Testing
   @Test(arguments: [false, true])
   func compactionRefusesWithoutTransactionIndex(isMarkerInActiveSegment: Bool) async throws {
     let files = SimulatedFileSystem()
-    let (fixture, name) = (try LogFixture(files), try TopicName("orders"))
+    let fixture = try LogFixture(files)
+    let name = try TopicName("orders")
     let directory = try await fixture.withLog { log in
       var settings = smallSegments()
       settings.cleanup = .compact

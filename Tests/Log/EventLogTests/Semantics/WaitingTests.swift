@@ -20,7 +20,8 @@ struct WaitingTests {
 
     init() {
       files = SimulatedFileSystem()
-      let (semaphore, isShut) = (semaphore, isShut)
+      let semaphore = semaphore
+      let isShut = isShut
       faulty = FaultyFileSystem(
         wrapping: files, random: SeededRandom(seed: 1),
         delay: { _ in if isShut.withLock({ $0 }) { semaphore.wait() } })
@@ -168,7 +169,9 @@ struct WaitingTests {
     }
     let partition = try await log.createTopic(Self.name(), smallSegments()).partitions[0]
     let doomed = try await log.createTopic(TopicName("doomed")).partitions[0]
-    let (cancelled, deleted, closed) = (subscriber(partition), subscriber(doomed), subscriber(partition))
+    let cancelled = subscriber(partition)
+    let deleted = subscriber(doomed)
+    let closed = subscriber(partition)
     try await waitUntil { partition.table.waiting == 2 && doomed.table.waiting == 1 }
     cancelled.cancel()
     await #expect(throws: LogError.cancelled) { try await cancelled.value }

@@ -66,7 +66,9 @@ struct TransferTests {
   @Test func importIsNotBoundByTheRulesForNewRecords() async throws {
     let fixture = try ToolsFixture()
     var settings = ToolsFixture.settings
-    (settings.cleanup, settings.timestampType, settings.compression) = (.compact, .appendTime, .zstd)
+    settings.cleanup = .compact
+    settings.timestampType = .appendTime
+    settings.compression = .zstd
     let records =
       [Record(String(repeating: "x", count: 5000), key: "large", timestamp: 5)]
       + (0..<2000).map { Record("keyless \($0 * 7919)", timestamp: Int64($0)) }
@@ -88,7 +90,8 @@ struct TransferTests {
 
   @Test func missingTopicListIsNamedAndRebuilt() async throws {
     let fixture = try await ToolsFixture().filled(3)
-    let (path, files) = (fixture.path, fixture.files)
+    let path = fixture.path
+    let files = fixture.files
     #expect(try !LogDirectory.createMissingTopicList(at: path, files: files))
     try files.removeTree(path / "__varve-0")
     let error = #expect(throws: LogError.self) { try LogDirectory(path: path, files: files) }

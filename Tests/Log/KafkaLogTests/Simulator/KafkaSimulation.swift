@@ -68,7 +68,9 @@ final class KafkaSimulation {
     var process = Memory()
   }
 
-  private static let (plain, compacted, leaderTopic) = (0, 1, 2)
+  private static let plain = 0
+  private static let compacted = 1
+  private static let leaderTopic = 2
   private static let partBytes = 100
 
   private(set) var violation: String?
@@ -80,10 +82,12 @@ final class KafkaSimulation {
   private let bug: PlantedKafkaBug?
   private var random: SeededGenerator
   private var committed: [[Int64: Record]] = [[:], [:]]
-  private var (lastEpoch, lastValue): (Int32, Int) = (0, 0)
+  private var lastEpoch: Int32 = 0
+  private var lastValue: Int = 0
 
   init(seed: UInt64, steps: Int, bug: PlantedKafkaBug? = nil) throws {
-    (self.bug, random) = (bug, SeededGenerator(seed: seed))
+    self.bug = bug
+    random = SeededGenerator(seed: seed)
     ids = try ["plain", "compacted"].map { PartitionID(try TopicName($0), 0) }
     let producer = kafka.fence()
     let empty = [PartitionBounds(topicID: .zero), PartitionBounds(topicID: .zero, sparseEnd: .max)]
@@ -104,7 +108,11 @@ final class KafkaSimulation {
     do {
       switch number(below: 200) {
       case 0: restart(node, losesPower: true)
-      case 1: if number(below: 4) == 0 { (node.copies, node.process) = ([Copy(), Copy()], Memory()) }
+      case 1:
+        if number(below: 4) == 0 {
+          node.copies = [Copy(), Copy()]
+          node.process = Memory()
+        }
       case 2...3: try campaign(node)
       case 4: compact()
       case 5...8: try deleteRecords(node)
@@ -203,7 +211,10 @@ final class KafkaSimulation {
           node.process.bounds[index] = bounds
         }
       }
-      if let end { (node.process.position, node.process.hasReadLeaderTopic) = (end, true) }
+      if let end {
+        node.process.position = end
+        node.process.hasReadLeaderTopic = true
+      }
     } else if node.process.hasReadLeaderTopic, let bounds = node.process.bounds[index] {
       try copy(index, to: node, bounds)
     }
@@ -257,7 +268,9 @@ final class KafkaSimulation {
     case .wait: break
     case .reset(let start):
       copy = Copy(storedHighWatermark: start)
-      (copy.progress.first, copy.progress.end, copy.progress.highWatermark) = (start, start, start)
+      copy.progress.first = start
+      copy.progress.end = start
+      copy.progress.highWatermark = start
     }
   }
 
@@ -306,7 +319,8 @@ final class KafkaSimulation {
   }
 
   private func send(_ node: Node, _ producer: Int, _ epoch: Int32) throws {
-    var (changed, stored): ([Int: PartitionBounds], [(Int, StoredRecord)]) = ([:], [])
+    var changed: [Int: PartitionBounds] = [:]
+    var stored: [(Int, StoredRecord)] = []
     for index in ids.indices where !node.copies[index].unsent.isEmpty {
       guard let before = node.process.bounds[index] else { continue }
       var export = PartitionExport(before, of: ids[index])
@@ -362,7 +376,8 @@ final class KafkaSimulation {
     guard let stamp = stored.randomElement(using: &random).flatMap({ RecordStamp(of: $0.record) }),
       let first = stored.first(where: { RecordStamp(of: $0.record)?.offset == stamp.offset })
     else { return }
-    (bounds.first, bounds.kafkaFirst) = (stamp.offset, first.offset)
+    bounds.first = stamp.offset
+    bounds.kafkaFirst = first.offset
     if bug == .deleteBeforeBounds { kafka.deleteRecords(in: Self.plain, before: first.offset) }
     _ = try write([Self.plain: bounds], producer)
     try kafka.commit(epoch: producer)
@@ -398,7 +413,8 @@ final class KafkaSimulation {
   /// The node shows only committed records, and all of them up to its high watermarks, as far as they are not deleted.
   private func check(_ read: Read, on node: Node) throws {
     for (index, copy) in node.copies.enumerated() {
-      let (first, end) = (copy.progress.first, copy.progress.highWatermark)
+      let first = copy.progress.first
+      let end = copy.progress.highWatermark
       guard end >= read[index] else { throw Violation(text: "a read misses acknowledged records") }
       let shown = copy.records.filter { $0.offset < end }
       guard shown.allSatisfy({ committed[index][$0.offset] == $0.record }) else {

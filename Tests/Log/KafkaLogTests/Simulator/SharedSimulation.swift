@@ -27,7 +27,8 @@ final class SharedSimulation {
 
   /// The state of a process, which ends with it.
   private final class Memory {
-    var (position, heartbeatEnd): (Int64, Int64) = (0, 0)
+    var position: Int64 = 0
+    var heartbeatEnd: Int64 = 0
     var hasReadLeaderTopic = false
     var bounds: [Int: PartitionBounds] = [:]
     var readers: [Int: PartitionImport] = [:]
@@ -51,7 +52,8 @@ final class SharedSimulation {
   private var lastValue = 0
 
   init(seed: UInt64, steps: Int, bug: PlantedSharedBug? = nil) throws {
-    (self.bug, random) = (bug, SeededGenerator(seed: seed))
+    self.bug = bug
+    random = SeededGenerator(seed: seed)
     ids = try (0..<2).map { PartitionID(try TopicName("shared"), $0) }
     for id in ids { _ = try commit(.bounds(id, PartitionBounds(topicID: .zero)), kafka.producerEpoch) }
     do { for _ in 0..<steps { try step(number(below: 3)) } } catch {
@@ -98,7 +100,8 @@ final class SharedSimulation {
   }
 
   private func follow(_ node: Int) throws {
-    let (process, index) = (processes[node], number(below: 3))
+    let process = processes[node]
+    let index = number(below: 3)
     if index == Self.leaderTopic, let (records, end) = kafka.fetch(index, from: process.position, count: 50) {
       for stored in records {
         process.position = stored.offset + 1
@@ -132,7 +135,9 @@ final class SharedSimulation {
 
   /// `varve log migrate from-kafka` takes the same steps, and relies on having everything.
   private func campaign(_ node: Int) throws {
-    let (process, epoch, heartbeat) = (processes[node], kafka.fence(), LeaderRecord.heartbeat(successor: nil))
+    let process = processes[node]
+    let epoch = kafka.fence()
+    let heartbeat = LeaderRecord.heartbeat(successor: nil)
     _ = try commit(heartbeat, epoch)
     for id in ids where bug != .candidateSparesWriters { _ = kafka.fence(id: 1 + id.index) }
     func lead() throws {
@@ -149,9 +154,8 @@ final class SharedSimulation {
     guard let leader = processes.filter({ $0.leadsSince != nil }).randomElement(using: &random),
       let since = leader.leadsSince
     else { return }
-    let (process, end) = (
-      processes[node], kafka.producePlain(try LeaderRecord.barrier.encoded(), to: Self.leaderTopic) + 1
-    )
+    let process = processes[node]
+    let end = kafka.producePlain(try LeaderRecord.barrier.encoded(), to: Self.leaderTopic) + 1
     func respond() {
       guard leader.heartbeatEnd <= since || bug == .barrierIgnoresCandidates else {
         return leader.leadsSince = nil
@@ -162,7 +166,8 @@ final class SharedSimulation {
   }
 
   private func append(_ record: Record, to index: Int, on node: Int, sentAt: Int64? = nil) throws {
-    let (process, id) = (processes[node], 1 + index)
+    let process = processes[node]
+    let id = 1 + index
     func send(_ epoch: Int, _ before: PartitionBounds?) throws {
       guard let before, sentAt ?? before.end == before.end || bug == .repeatWithoutComparingEnds else {
         return

@@ -8,7 +8,8 @@ final class SimulatedKafka {
   private struct Partition {
     /// Markers take an offset and have no entry.
     var entries: [(stored: StoredRecord, transaction: Int)] = []
-    var (first, end): (Int64, Int64) = (0, 0)
+    var first: Int64 = 0
+    var end: Int64 = 0
     /// By their IDs, the first offsets of the transactions whose markers are missing.
     var open: [Int: Int64] = [:]
   }

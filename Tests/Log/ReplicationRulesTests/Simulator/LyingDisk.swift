@@ -28,7 +28,9 @@ extension Simulation {
       // The mark of the last process has the synced ends.
       if offset < log.synced { node.standing = .claim }
       log.lose(from: offset)
-    case .lostPartition: (node.partitions[partition], node.standing) = (SimulatedPartition(partition), .claim)
+    case .lostPartition:
+      node.partitions[partition] = SimulatedPartition(partition)
+      node.standing = .claim
     case .changedEpoch where bug == .epochsWithoutChecksum:
       log.epochs.entries[log.epochs.entries.count - 1].epoch ^= 4
     case .changedEpoch:
@@ -78,7 +80,8 @@ extension SimulatedProcess {
 
   /// The counterpart of `PeerReplicator.take`.
   func take(_ tail: LogComparison.Tail, from other: SimulatedNode) {
-    let (log, source) = (node.partitions[tail.partition.index], other.partitions[tail.partition.index])
+    let log = node.partitions[tail.partition.index]
+    let source = other.partitions[tail.partition.index]
     simulation.note(
       "\(node.name) takes \(tail.shared) to \(tail.end) of partition \(log.index) from \(other.name)")
     log.truncate(to: Int(tail.shared))
@@ -88,7 +91,8 @@ extension SimulatedProcess {
     }
     let end = source.holes.filter { $0 >= log.end }.reduce(Int(tail.end), min)
     log.records += source.records[log.end..<max(log.end, end)]
-    (log.epochs, log.commitLimit) = (source.epochs, max(log.commitLimit, Int(tail.highWatermark)))
+    log.epochs = source.epochs
+    log.commitLimit = max(log.commitLimit, Int(tail.highWatermark))
     log.sync()
     simulation.advance(log, on: node)
   }

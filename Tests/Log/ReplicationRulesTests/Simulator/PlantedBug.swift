@@ -48,7 +48,9 @@ enum PlantedBug: CaseIterable {
 extension Simulation {
   /// Runs faults that turn a bug into a violation, and that correct nodes survive. There are three nodes, of which A leads.
   func runSchedule(for bug: PlantedBug) {
-    let (a, b, c) = (nodes[0], nodes[1], nodes[2])
+    let a = nodes[0]
+    let b = nodes[1]
+    let c = nodes[2]
     func write(_ partition: Int = 0, isTombstone: Bool = false) {
       leader?.write(to: partition, isTombstone: isTombstone, effect: bug.earlyEffect ?? .tableRow)
       run(for: 50)
@@ -109,7 +111,8 @@ extension Simulation {
       run(for: 3000) { leader?.node === b }
       for node in [b, c] {
         powerOff(node)
-        (node.cached, node.etcdLink) = (old, .cut)
+        node.cached = old
+        node.etcdLink = .cut
         start(node)
       }
       run(for: 10)
@@ -135,7 +138,8 @@ extension Simulation {
       // A loses a record that the others have, and wins again.
       a.diskHangs = true
       write()
-      (b.etcdLink, c.etcdLink) = (.losesSwaps, .losesSwaps)
+      b.etcdLink = .losesSwaps
+      c.etcdLink = .losesSwaps
       cyclePower(a)
       run(for: 4000) { leader != nil }
       write()
@@ -146,7 +150,8 @@ extension Simulation {
       isolate(a)
       write()
       run(for: 3000) { leader?.node === b }
-      (a.etcdLink, c.etcdLink) = (.working, .losesSwaps)
+      a.etcdLink = .working
+      c.etcdLink = .losesSwaps
       reconnect(a)
       run(for: 3000) { stored.inSync.count == 3 }
       powerOff(b)
@@ -221,7 +226,8 @@ extension Simulation {
       run(for: 1500)
 
     case .shrinkBelowMinimum:
-      (b.etcdLink, c.etcdLink) = (.losesSwaps, .losesSwaps)
+      b.etcdLink = .losesSwaps
+      c.etcdLink = .losesSwaps
       isolate(a)
       run(for: 1500)
       write()

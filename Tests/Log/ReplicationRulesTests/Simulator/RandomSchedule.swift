@@ -33,12 +33,14 @@ final class RandomSchedule {
       if let process = schedule.anyNode().process { process.perform(process.read) }
     }
     every(1...2000) { schedule in
-      let (node, partition) = (schedule.anyNode(), schedule.simulation.number(0...1))
+      let node = schedule.anyNode()
+      let partition = schedule.simulation.number(0...1)
       let end = node.partitions[partition].highWatermark
       schedule.simulation.maintain(partition, on: node, before: end - schedule.simulation.number(0...5))
     }
     simulation.run(for: milliseconds)
-    (isRunning, simulation.onTransition) = (false, { _ in })
+    isRunning = false
+    simulation.onTransition = { _ in }
   }
 
   private func after(_ delay: Int, _ work: @escaping (RandomSchedule) -> Void) {
@@ -75,7 +77,8 @@ final class RandomSchedule {
   }
 
   private func injectFault(on node: SimulatedNode) {
-    let (simulation, fault) = (simulation, faults[simulation.number(0...faults.count - 1)])
+    let simulation = simulation
+    let fault = faults[simulation.number(0...faults.count - 1)]
     let duration = simulation.number(simulation.chance(40) ? 1...600 : 600...6000)
     simulation.note("\(fault) on \(node.name) for \(duration) ms")
     func later(_ undo: @escaping (Simulation) -> Void) { after(duration) { undo($0.simulation) } }

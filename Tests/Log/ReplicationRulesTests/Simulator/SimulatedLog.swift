@@ -18,15 +18,21 @@ final class SimulatedRecord {
   var isDiscarded = false
 
   init(partition: Int, offset: Int, epoch: Int32, key: Int, isTombstone: Bool, effect: Effect) {
-    (self.partition, self.offset, self.epoch) = (partition, offset, epoch)
-    (self.key, self.isTombstone, self.effect) = (key, isTombstone, effect)
+    self.partition = partition
+    self.offset = offset
+    self.epoch = epoch
+    self.key = key
+    self.isTombstone = isTombstone
+    self.effect = effect
   }
 }
 
 /// One node's copy of a partition.
 final class SimulatedPartition {
   /// Retention deletes from the first partition, compaction from the second, and the third is mostly idle.
-  static let (retained, compacted, idle) = (0, 1, 2)
+  static let retained = 0
+  static let compacted = 1
+  static let idle = 2
   static let count = 3
 
   let index: Int
@@ -62,7 +68,10 @@ final class SimulatedPartition {
   func has(_ record: SimulatedRecord) -> Bool { record.offset < end && records[record.offset] === record }
 
   func sync() {
-    if synced < end { (synced, beforeTruncation) = (end, nil) }
+    if synced < end {
+      synced = end
+      beforeTruncation = nil
+    }
   }
 
   /// Applies the records from the high watermark on; only those with one kind of effect, if that is given.
@@ -72,21 +81,29 @@ final class SimulatedPartition {
 
   func truncate(to offset: Int) {
     records.removeLast(end - offset)
-    (synced, commitLimit) = (min(synced, offset), highWatermark)
+    synced = min(synced, offset)
+    commitLimit = highWatermark
   }
 
   /// Loses synced records of the last segment.
   func lose(from offset: Int) {
     let offset = min(end, max(offset, sealed, purgedEnd))
-    (highWatermark, holes) = (min(highWatermark, offset), holes.filter { $0 < offset })
+    highWatermark = min(highWatermark, offset)
+    holes = holes.filter { $0 < offset }
     truncate(to: offset)
   }
 
   func reset(_ reset: PartitionReset) {
     let start = Int(reset.start)
     records = Array(repeating: nil, count: start)
-    (first, synced, highWatermark, commitLimit, sealed) = (start, start, start, start, start)
-    (purgedEnd, epochs, beforeTruncation) = (Int(reset.purgedEnd), reset.epochs, nil)
+    first = start
+    synced = start
+    highWatermark = start
+    commitLimit = start
+    sealed = start
+    purgedEnd = Int(reset.purgedEnd)
+    epochs = reset.epochs
+    beforeTruncation = nil
   }
 
   /// - Parameter surviving: chooses an offset in a range, for the records and the high watermark that were not synced.
@@ -106,7 +123,8 @@ final class SimulatedPartition {
       if index != Self.compacted || !newerKeys.insert(record.key).inserted {
         records[offset] = nil
       } else if record.isTombstone {
-        (records[offset], purgedEnd) = (nil, max(purgedEnd, offset + 1))
+        records[offset] = nil
+        purgedEnd = max(purgedEnd, offset + 1)
       }
     }
     if index != Self.compacted { first = limit }

@@ -49,7 +49,8 @@ final class SimulatedProcess {
   private var lastLeader: Int?
 
   init(on node: SimulatedNode, in simulation: Simulation) {
-    (self.node, self.simulation) = (node, simulation)
+    self.node = node
+    self.simulation = simulation
     election = Election(own: node.own, known: node.cached, timing: simulation.timing, now: simulation.now)
     after(simulation.number(1...20), tick)
   }
@@ -77,7 +78,11 @@ final class SimulatedProcess {
   }
 
   /// Breaks the cycles of references of a process that has ended.
-  func dispose() { (stream, backlog, appends) = (nil, nil, []) }
+  func dispose() {
+    stream = nil
+    backlog = nil
+    appends = []
+  }
 
   func pause() { backlog = backlog ?? [] }
 
@@ -181,13 +186,16 @@ final class SimulatedProcess {
   /// - Parameter completion: nil unless the node is a candidate.
   private func probe(_ completion: (([Election.Opinion]) -> Void)?) {
     let others = simulation.nodes.filter { $0 !== node && $0.process != nil && accepts($0) }
-    var (opinions, completion) = ([Election.Opinion](), completion)
-    let (value, isCandidate) = (known, completion != nil)
+    var opinions = [Election.Opinion]()
+    var completion = completion
+    let value = known
+    let isCandidate = completion != nil
     for other in others {
       simulation.send(from: node, to: other) { [self] peer in
         guard peer.accepts(node) else { return }
         peer.noteHint(value)
-        let (value, opinion) = (peer.known, isCandidate ? peer.opinion : nil)
+        let value = peer.known
+        let opinion = isCandidate ? peer.opinion : nil
         simulation.send(from: other, to: node) { [self] receiver in
           guard receiver === self else { return }
           noteHint(value)
@@ -288,13 +296,18 @@ final class SimulatedProcess {
     }
     let stream = SimulatedStream(from: self, to: leader, in: simulation)
     self.stream = stream
-    let (own, epoch) = (node.own, bug == .acceptOldEpoch ? 0 : node.storedEpoch)
+    let own = node.own
+    let epoch = bug == .acceptOldEpoch ? 0 : node.storedEpoch
     stream.send(to: leader) { [states] in leader.serve(own, epoch: epoch, states, on: stream) }
   }
 
   func noteEnd(of ended: SimulatedStream) {
     term?.noteEnd(of: ended)
-    if stream === ended { (stream, lastAppend, appends) = (nil, nil, []) }
+    if stream === ended {
+      stream = nil
+      lastAppend = nil
+      appends = []
+    }
   }
 
   /// Takes the leader's `Start`.

@@ -23,7 +23,9 @@ final class SimulatedTerm {
     var asksToCampaign = false
 
     init(_ member: Leadership.Member, on stream: SimulatedStream, cursors: [Cursor]) {
-      (self.member, self.stream, self.cursors) = (member, stream, cursors)
+      self.member = member
+      self.stream = stream
+      self.cursors = cursors
     }
   }
 
@@ -42,7 +44,8 @@ final class SimulatedTerm {
   private var writingSince: Int?
 
   init(_ value: Leadership, absent: Set<PeerID>, of process: SimulatedProcess) {
-    (self.process, epoch) = (process, value.epoch)
+    self.process = process
+    epoch = value.epoch
     state = LeaderState(value, absent: absent, timing: process.simulation.timing, now: process.simulation.now)
     for log in node.partitions { noteProgress(of: log) }
     if bug == .shrinkBelowMinimum { state.roster.nodes[state.roster.nodes.count - 1].isWitness = true }
@@ -91,7 +94,9 @@ final class SimulatedTerm {
     guard !members.isEmpty, !process.isStopping else { return }
     let successor = members[simulation.number(0...members.count - 1)]
     simulation.note("\(node.name) hands over to \(simulation.node(successor.member.node).name)")
-    (process.isStopping, successor.asksToCampaign, successor.isDue) = (true, true, true)
+    process.isStopping = true
+    successor.asksToCampaign = true
+    successor.isDue = true
     process.after(simulation.timing.electionTimeout.simulated) { [self] in
       simulation.restart(node, because: "it was stopped")
     }
@@ -175,7 +180,8 @@ final class SimulatedTerm {
     guard node.partitions.allSatisfy({ $0.highWatermark == $0.end }) else { return }
     simulation.note("\(node.name) is active")
     simulation.history.noteActivation(of: node, epoch: epoch)
-    (isServing, node.standing) = (true, .confirmed)
+    isServing = true
+    node.standing = .confirmed
   }
 
   private func send(_ swap: LeadershipSwap) {
@@ -237,7 +243,8 @@ final class SimulatedTerm {
     switch state.admit(member, start: process.offsets { cursors[$0.index]?.position ?? 0 }, now: now) {
     case .accepted:
       followers.append(Follower(member, on: stream, cursors: cursors))
-      let (epoch, highWatermarks) = (self.epoch, node.partitions.map(\.highWatermark))
+      let epoch = self.epoch
+      let highWatermarks = node.partitions.map(\.highWatermark)
       stream.send(to: stream.follower) {
         stream.follower.begin(epoch: epoch, starts: starts, highWatermarks: highWatermarks)
       }
@@ -276,7 +283,8 @@ final class SimulatedTerm {
           || follower.sentBarrier < append.barrier
       else { return }
       append.asksToCampaign = exchange(&follower.asksToCampaign, with: false)
-      (follower.isDue, follower.sentBarrier) = (false, append.barrier)
+      follower.isDue = false
+      follower.sentBarrier = append.barrier
       append.isCurrent = isComplete && isServing
       follower.unacknowledged += 1
       state.sent(to: follower.member.replica, isComplete: isComplete || bug?.forgesJoin == true, now: now)
@@ -295,7 +303,8 @@ final class SimulatedTerm {
         start: start, purgedEnd: Int64(log.purgedEnd), epochs: log.epochs.prefix(before: start))
     }
     let end = min(log.end, part.base + Self.offsetsMaximum)
-    (part.records, part.epochs) = (Array(log.records[part.base..<end]), log.epochs.prefix(before: Int64(end)))
+    part.records = Array(log.records[part.base..<end])
+    part.epochs = log.epochs.prefix(before: Int64(end))
     follower.cursors[log.index] = (end, log.highWatermark)
     return part
   }

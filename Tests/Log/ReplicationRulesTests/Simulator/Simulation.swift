@@ -38,7 +38,11 @@ final class SimulatedNode {
   /// The nodes that its messages do not reach.
   var unreachable: Set<Int> = []
 
-  init(_ index: Int, cached: Leadership) { (self.index, own, self.cached) = (index, member(index), cached) }
+  init(_ index: Int, cached: Leadership) {
+    self.index = index
+    own = member(index)
+    self.cached = cached
+  }
 
   var name: String { ReplicationRulesTests.name(of: index) }
   var id: PeerID { own.node }
@@ -53,7 +57,10 @@ final class Simulation {
     let time: Int
     let run: () -> Void
 
-    init(time: Int, run: @escaping () -> Void) { (self.time, self.run) = (time, run) }
+    init(time: Int, run: @escaping () -> Void) {
+      self.time = time
+      self.run = run
+    }
   }
 
   /// A swap that etcd has yet to execute.
@@ -90,7 +97,9 @@ final class Simulation {
   /// All nodes start in sync, and A wins the first election unless a fault prevents it.
   init(nodes count: Int, seed: UInt64, bug: PlantedBug? = nil) {
     let value = Leadership(nodes: count, leader: count - 1)
-    (self.bug, random, values) = (bug, SeededGenerator(seed: seed), [value])
+    self.bug = bug
+    random = SeededGenerator(seed: seed)
+    values = [value]
     nodes = (0..<count).map { SimulatedNode($0, cached: value) }
     for node in nodes { start(node) }
   }
@@ -123,7 +132,8 @@ final class Simulation {
   func delay() -> Int { number(1...latency) }
 
   func after(_ delay: Int, _ run: @escaping () -> Void) {
-    var (low, high) = (0, events.count)
+    var low = 0
+    var high = events.count
     while low < high {
       let middle = (low + high) / 2
       if events[middle].time > time + delay { low = middle + 1 } else { high = middle }
@@ -184,7 +194,9 @@ final class Simulation {
       if exchange(&isAwaited, with: false) { completion(outcome) }
     }
     process.after(timing.requestTimeout(afterFailures: failures).simulated) { finish(.unknown) }
-    let (request, node, link) = (Request(swap), process.node, process.node.etcdLink)
+    let request = Request(swap)
+    let node = process.node
+    let link = process.node.etcdLink
     if link == .cut || link == .losesSwaps { return }
     requests.append(request)
     onTransition(node)
@@ -197,7 +209,8 @@ final class Simulation {
 
   private func execute(_ request: Request) -> LeadershipSwap.Outcome {
     requests.removeAll { $0 === request }
-    let (old, new) = (request.swap.old, request.swap.new)
+    let old = request.swap.old
+    let new = request.swap.new
     let isEqual = bug == .electOutsideSet ? old.version == stored.version : old == stored
     guard isEqual || bug == .writeWithoutCompare else { return .differs(stored) }
     values.append(new)
@@ -283,7 +296,8 @@ final class Simulation {
       }
     }
     for log in node.partitions { log.losePower { losesAll ? $0.lowerBound : number($0) } }
-    (node.diskHangs, node.standing) = (false, .claim)
+    node.diskHangs = false
+    node.standing = .claim
     checkMembers()
   }
 
@@ -312,10 +326,16 @@ final class Simulation {
   /// Ends all faults, and checks that the cluster recovers.
   func finish() {
     note("all faults end")
-    (onTransition, latency, etcdDelay, hasStaleReads) = ({ _ in }, 3, 0, false)
+    onTransition = { _ in }
+    latency = 3
+    etcdDelay = 0
+    hasStaleReads = false
     releaseSwaps(shuffled: true)
     for node in nodes {
-      (node.unreachable, node.diskHangs, node.syncDelay, node.etcdLink) = ([], false, 0, .working)
+      node.unreachable = []
+      node.diskHangs = false
+      node.syncDelay = 0
+      node.etcdLink = .working
       node.process?.resume()
       start(node)
     }
@@ -335,7 +355,8 @@ final class Simulation {
   }
 
   func requireWrite(within milliseconds: Int) {
-    let (deadline, partition) = (time + milliseconds, SimulatedPartition.retained)
+    let deadline = time + milliseconds
+    let partition = SimulatedPartition.retained
     var written: [SimulatedRecord] = []
     var isCommitted: Bool { written.contains { $0 === history.committed[partition].last } }
     while time < deadline && history.violation == nil && !isCommitted {
@@ -376,10 +397,13 @@ final class SimulatedStream {
   let follower: SimulatedProcess
   let leader: SimulatedProcess
   private unowned let simulation: Simulation
-  private let (toLeader, toFollower) = (Pipe(), Pipe())
+  private let toLeader = Pipe()
+  private let toFollower = Pipe()
 
   init(from follower: SimulatedProcess, to leader: SimulatedProcess, in simulation: Simulation) {
-    (self.follower, self.leader, self.simulation) = (follower, leader, simulation)
+    self.follower = follower
+    self.leader = leader
+    self.simulation = simulation
     simulation.add(self)
   }
 
@@ -411,7 +435,8 @@ final class SimulatedStream {
   /// Closes one end. The other end sees that after the messages under way.
   func close(by process: SimulatedProcess) {
     guard process === leader || process === follower else { return }
-    let (peer, wasOpen) = (peer(of: process), !pipe(to: process).isClosed)
+    let peer = peer(of: process)
+    let wasOpen = !pipe(to: process).isClosed
     // A process that gives up a failed stream does not wait until it would have noticed the failure.
     end(at: process)
     if wasOpen { send(to: peer) { self.end(at: peer) } }
@@ -420,13 +445,17 @@ final class SimulatedStream {
   /// Loses the messages under way. Each end notices after a time of its own.
   func fail(within delay: ClosedRange<Int>) {
     discardMessages()
-    (toLeader.isClosed, toFollower.isClosed) = (true, true)
+    toLeader.isClosed = true
+    toFollower.isClosed = true
     for process in [leader, follower] {
       process.after(simulation.number(delay)) { process.noteEnd(of: self) }
     }
   }
 
-  func discardMessages() { (toLeader.messages, toFollower.messages) = ([], []) }
+  func discardMessages() {
+    toLeader.messages = []
+    toFollower.messages = []
+  }
 
   private func end(at process: SimulatedProcess) {
     pipe(to: process).isClosed = true

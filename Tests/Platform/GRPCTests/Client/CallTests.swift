@@ -18,7 +18,8 @@ import Testing
       let one = try await channel.unary(Methods.unary, Request("a", times: 3))
       #expect(one.text == "aaa")
 
-      let (payload, metadata) = (bytes(300_000), GRPCMetadata())
+      let payload = bytes(300_000)
+      let metadata = GRPCMetadata()
       var options = GRPCCallOptions(timeout: .seconds(60))
       options.limits.receivedMessageBytesMaximum = 64 << 20
       options.metadata = metadata

@@ -33,10 +33,13 @@ private struct HealthEcho: Sendable {
 
   private func invalidCommand(_ text: String) -> GRPCStatus {
     var info = Google_Rpc_ErrorInfo()
-    (info.reason, info.domain, info.metadata) = ("UNKNOWN_WORD", "varve.example.com", ["word": text])
+    info.reason = "UNKNOWN_WORD"
+    info.domain = "varve.example.com"
+    info.metadata = ["word": text]
     var bad = Google_Rpc_BadRequest()
     bad.fieldViolations = [.init()]
-    (bad.fieldViolations[0].field, bad.fieldViolations[0].description_p) = ("text", "means nothing")
+    bad.fieldViolations[0].field = "text"
+    bad.fieldViolations[0].description_p = "means nothing"
     return GRPCStatus(.invalidArgument, "“\(text)” means nothing", details: [info, bad])
   }
 }

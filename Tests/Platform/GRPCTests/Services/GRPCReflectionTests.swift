@@ -22,7 +22,9 @@ private func file(
   _ change: (inout ProtoFile) -> Void = { _ in }
 ) -> ProtoFile {
   var file = ProtoFile()
-  (file.name, file.package, file.dependency) = (name, package, imports)
+  file.name = name
+  file.package = package
+  file.dependency = imports
   file.service = services.map { name in
     var service = Google_Protobuf_ServiceDescriptorProto()
     service.name = name
@@ -36,7 +38,9 @@ private func field(_ name: String, number: Int32 = 1, extends: String = "")
   -> Google_Protobuf_FieldDescriptorProto
 {
   var field = Google_Protobuf_FieldDescriptorProto()
-  (field.name, field.number, field.extendee) = (name, number, extends)
+  field.name = name
+  field.number = number
+  field.extendee = extends
   return field
 }
 
@@ -51,13 +55,17 @@ private func named<Descriptor: Message>(_ name: String, _ field: WritableKeyPath
 /// A file with a declaration of every kind.
 private let everyKind = file("kinds.proto", package: "a.b", services: ["S"]) { file in
   var kind = Google_Protobuf_EnumDescriptorProto()
-  (kind.name, kind.value) = ("E", named("ONE", \.name))
+  kind.name = "E"
+  kind.value = named("ONE", \.name)
   var inner = Google_Protobuf_DescriptorProto()
   inner.name = "Inner"
   inner.extension = [field("inner_extra", number: 200, extends: ".a.b.M")]
   var message = Google_Protobuf_DescriptorProto()
-  (message.name, message.field, message.oneofDecl) = ("M", [field("f")], named("choice", \.name))
-  (message.nestedType, message.enumType) = ([inner], [kind])
+  message.name = "M"
+  message.field = [field("f")]
+  message.oneofDecl = named("choice", \.name)
+  message.nestedType = [inner]
+  message.enumType = [kind]
   file.messageType = [message]
   kind.value = named("TWO", \.name)
   file.enumType = [kind]
@@ -158,7 +166,8 @@ private let everyKind = file("kinds.proto", package: "a.b", services: ["S"]) { f
     let reflection = try GRPCReflection(of: [try service("a.b.S", [everyKind])])
     func question(_ type: String, _ number: Int32) -> ReflectionRequest.OneOf_MessageRequest {
       var wanted = Grpc_Reflection_V1_ExtensionRequest()
-      (wanted.containingType, wanted.extensionNumber) = (type, number)
+      wanted.containingType = type
+      wanted.extensionNumber = number
       return .fileContainingExtension(wanted)
     }
     let responses = try await sendRequest(

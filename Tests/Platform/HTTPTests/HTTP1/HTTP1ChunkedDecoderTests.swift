@@ -6,7 +6,9 @@ import Testing
   /// Decodes `text` to `body|trailers|rest`, or the error; `…` marks a missing end.
   static func outcome(_ text: String, pieces: Int, limits: HTTP1Limits = HTTP1Limits()) -> String {
     var decoder = HTTP1ChunkedDecoder(limits: limits)
-    var (input, body, position) = (ByteBuffer(), ByteBuffer(), 0)
+    var input = ByteBuffer()
+    var body = ByteBuffer()
+    var position = 0
     let bytes = Array(text.utf8)
     while true {
       do throws(HTTP1Error) {

@@ -169,11 +169,14 @@ struct RequestCase: Sendable, CustomTestStringConvertible {
   /// The result of parsing `text` in pieces of the given sizes, which repeat.
   static func outcome(_ text: [UInt8], pieces: [Int], limits: HTTP1Limits = HTTP1Limits()) -> String {
     var parser = HTTP1RequestParser(limits: limits)
-    var (input, position, turn) = (ByteBuffer(), 0, 0)
+    var input = ByteBuffer()
+    var position = 0
+    var turn = 0
     while position < text.count {
       let end = min(position + pieces[turn % pieces.count], text.count)
       input.append(contentsOf: text[position..<end])
-      (position, turn) = (end, turn + 1)
+      position = end
+      turn = turn + 1
       do throws(HTTP1Error) {
         if let (head, framing) = try parser.next(from: &input) {
           return describe(head, framing, rest: input.count + text.count - position)

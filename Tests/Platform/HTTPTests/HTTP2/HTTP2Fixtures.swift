@@ -134,7 +134,8 @@ enum Frames {
   static func string(_ text: String) -> [UInt8] {
     let bytes = Array(text.utf8)
     if bytes.count < 127 { return [UInt8(bytes.count)] + bytes }
-    var (rest, prefix) = (bytes.count - 127, [UInt8(127)])
+    var rest = bytes.count - 127
+    var prefix = [UInt8(127)]
     while rest >= 128 {
       prefix.append(UInt8(rest & 127) | 128)
       rest >>= 7
@@ -171,7 +172,8 @@ struct ReadFrame: Equatable {
 
   /// Parses `bytes`, which consist of whole frames.
   static func all(in bytes: [UInt8]) -> [ReadFrame] {
-    var (frames, index): ([ReadFrame], Int) = ([], 0)
+    var frames: [ReadFrame] = []
+    var index: Int = 0
     while index + 9 <= bytes.count {
       let length = Int(bytes[index]) << 16 | Int(bytes[index + 1]) << 8 | Int(bytes[index + 2])
       let stream = bytes[index + 5..<index + 9].reduce(0) { $0 << 8 | UInt32($1) } & 0x7fff_ffff

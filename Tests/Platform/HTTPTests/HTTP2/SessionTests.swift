@@ -175,7 +175,8 @@ import Testing
 
   @Test func resetEndsOneStream() throws {
     let pair = try Pair()
-    let (first, second) = (try pair.sendRequest(), try pair.sendRequest())
+    let first = try pair.sendRequest()
+    let second = try pair.sendRequest()
     try pair.exchange()
     pair.client.reset(first, .cancel)
     try pair.exchange()

@@ -22,7 +22,8 @@ import Testing
     arguments: [(nil, false, [3, 7, 11]), (0, false, [0, 4, 8]), (1, true, [1, 4, 7])]
       as [(Int?, Bool, [Int])])
   func runsFollowTheInterval(firstDelay: Int?, includesRun: Bool, expected: [Int]) async throws {
-    let (start, begun) = (time.monotonic, LockedValue<[Duration]>([]))
+    let start = time.monotonic
+    let begun = LockedValue<[Duration]>([])
     let job = PeriodicJob(
       "sweep", every: .seconds(3), after: firstDelay.map { .seconds($0) }, includesRun: includesRun,
       time: time,
@@ -42,7 +43,8 @@ import Testing
 
   @Test(arguments: [(250, 250), (1000, 1000), (7000, 1000)] as [(UInt64, UInt64)])
   func jobsShareTheirWakeups(interval: UInt64, grid: UInt64) {
-    let (before, tick) = (SystemTime().monotonic, SystemTime().tick(in: .milliseconds(interval)))
+    let before = SystemTime().monotonic
+    let tick = SystemTime().tick(in: .milliseconds(interval))
     #expect(tick.nanoseconds.isMultiple(of: grid * 1_000_000))
     #expect(tick >= before.advanced(by: .milliseconds(interval - grid / 2)))
   }

@@ -176,7 +176,8 @@ import Testing
   }
 
   @Test func timesOutOnSilentServer() async throws {
-    let (silent, time) = (try SilentListener(), ManualTime())
+    let silent = try SilentListener()
+    let time = ManualTime()
     let dead = try SilentListener()
     try await withLoops(time: time) { group in
       let loop = group.next()

@@ -81,7 +81,8 @@ import Testing
 
   @Test func timesOutOnHangingServer() async throws {
     let settings = try PostgresSettings(PostgresServer.shared.get().address())
-    let (time, stopped) = (ManualTime(), Tally())
+    let time = ManualTime()
+    let stopped = Tally()
     try await withLoops(time: time) { group in
       let loop = group.next()
       let task = loop.spawn {
@@ -160,7 +161,8 @@ import Testing
         }
         try await tasks.waitForAll()
       }
-      let (kept, acknowledged) = (Int(try server.psql("SELECT count(*) FROM t")) ?? -1, committed.count)
+      let kept = Int(try server.psql("SELECT count(*) FROM t")) ?? -1
+      let acknowledged = committed.count
       // Acknowledged rows are kept; lost ones may be.
       #expect(kept >= acknowledged && kept <= acknowledged + lost.count)
       #expect(acknowledged >= 100)

@@ -232,7 +232,9 @@ import Testing
   @Test func neverExceedsConnectionLimit() {
     let random = SeededRandom(seed: 4)
     var machine = Self.machine { $0.connectionsMaximum = 3 }
-    var (connecting, used, waiting) = (Set<Int>(), Set<Int>(), Set<Int>())
+    var connecting = Set<Int>()
+    var used = Set<Int>()
+    var waiting = Set<Int>()
     var lent = 0
     for step in 1...20_000 {
       let event: Event? =

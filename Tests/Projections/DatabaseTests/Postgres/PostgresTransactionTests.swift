@@ -27,7 +27,8 @@ import Testing
     try await withTwo { first, second in
       try first.begin(.write(.readCommitted))
       try first.enqueue("UPDATE t SET n = n + $1", [.integer(1)])
-      let (mine, theirs) = (try await sum(first), try await sum(second))
+      let mine = try await sum(first)
+      let theirs = try await sum(second)
       #expect(mine == .integer(32) && theirs == .integer(30))
       try await first.commit()
       let after = try await sum(second)
@@ -42,7 +43,8 @@ import Testing
       try first.enqueue("DELETE FROM t", [])
       try await first.rollback()
       try await first.rollback()
-      let (mine, theirs) = (try await sum(first), try await sum(second))
+      let mine = try await sum(first)
+      let theirs = try await sum(second)
       #expect(mine == .integer(30) && theirs == .integer(30))
     }
   }

@@ -104,7 +104,8 @@ import Testing
   /// The copied files are what a killed process leaves. With a small cache, SQLite overwrites frames within a transaction.
   @Test(arguments: [false, true], [32 << 20, 16 << 10])
   func writeAheadLogIsRecovered(byOtherProgram: Bool, cacheBytes: Int) throws {
-    let (fixture, killed) = (try SQLiteFixture(), try SQLiteFixture())
+    let fixture = try SQLiteFixture()
+    let killed = try SQLiteFixture()
     try fixture.writer(withItems: 5000).close()
     let writer = try fixture.writer { $0.cacheBytes = cacheBytes }
     try writer.run(

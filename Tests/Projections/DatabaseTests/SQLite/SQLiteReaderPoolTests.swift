@@ -86,7 +86,8 @@ import Testing
 
   @Test func suspendedReadKeepsItsSnapshot() async throws {
     try await withReaders(1) { readers, writer in
-      let (begun, proceed) = (Signal(), Signal())
+      let begun = Signal()
+      let proceed = Signal()
       let task = Task {
         try await readers.read { connection throws(DatabaseError) in
           begun.set()
@@ -116,7 +117,8 @@ import Testing
 
   @Test func servesQueueInOrderAndRefusesBeyondLimit() async throws {
     try await withReaders(1, queue: 3) { readers, _ in
-      let (begun, proceed) = (Signal(), Signal())
+      let begun = Signal()
+      let proceed = Signal()
       let served = LockedValue<[Int]>([])
       let first = Task {
         try await readers.read { _ throws(DatabaseError) in
@@ -144,7 +146,8 @@ import Testing
 
   @Test func cancelledCallerLeavesQueue() async throws {
     try await withReaders(1, queue: 1) { readers, _ in
-      let (begun, proceed) = (Signal(), Signal())
+      let begun = Signal()
+      let proceed = Signal()
       let first = Task {
         try await readers.read { _ throws(DatabaseError) in
           begun.set()
@@ -169,7 +172,8 @@ import Testing
 
   @Test func cancellationIsVisibleToRunningRead() async throws {
     try await withReaders(1) { readers, _ in
-      let (begun, proceed) = (Signal(), Signal())
+      let begun = Signal()
+      let proceed = Signal()
       let running = Task {
         try await readers.read { _ throws(DatabaseError) in
           begun.set()
@@ -193,7 +197,8 @@ import Testing
 
   @Test func closeWaitsForRunningReads() async throws {
     try await withReaders(1) { readers, _ in
-      let (begun, proceed) = (Signal(), Signal())
+      let begun = Signal()
+      let proceed = Signal()
       let running = Task {
         try await readers.read { connection throws(DatabaseError) in
           begun.set()

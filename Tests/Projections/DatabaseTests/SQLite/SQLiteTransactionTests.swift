@@ -163,7 +163,8 @@ import Testing
   private func expectFailureWhenFull(of writer: SQLiteConnection) throws {
     let text = String(repeating: "x", count: 3000)
     try writer.begin(.write)
-    var (id, kept) = (0, 1)
+    var id = 0
+    var kept = 1
     var outcome: String?
     while outcome == nil && id < 1000 {
       id += 1

@@ -122,7 +122,8 @@ private let firstTables = "projections/accounts/1-v1.sqlite"
   }
 
   @Test func longerLogOfAnotherNodeIsNotApplied() async throws {
-    let (fixture, other) = (try EngineFixture(), try EngineFixture())
+    let fixture = try EngineFixture()
+    let other = try EngineFixture()
     try await fixture.openAccounts("a")
     try await other.openAccounts("x", "y")
     try FileManager.default.removeItem(at: fixture.folder.url("log"))

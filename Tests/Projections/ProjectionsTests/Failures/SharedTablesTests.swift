@@ -23,7 +23,8 @@ struct SharedTablesTests {
         try await accounts.submit(.open("b", balance: 0))
         async let left = engine.follow(other)
         async let right = second.follow(other)
-        let (one, two) = try await (left, right)
+        let one = try await left
+        let two = try await right
         #expect(one.tables.storage.generation == two.tables.storage.generation)
         var position: ConsistencyToken?
         for _ in 0..<20 {

@@ -72,7 +72,8 @@ extension EngineFixture {
       // And this one is unfinished.
       let records = try await HistoryTrimmer.prepare(fixture.topic, in: log)
       var piece = Varve_Projections_V1_BaselineRows()
-      (piece.previous, piece.data) = (records.nextOffset.value - 1, ByteBuffer("torn"))
+      piece.previous = records.nextOffset.value - 1
+      piece.data = ByteBuffer("torn")
       try await records.append(EncodedCommand.record(ByteBuffer("accounts"), piece))
       #expect(try await Baseline.current(of: fixture.topic, in: log.events)?.contents.offsets == [2])
     }
@@ -198,7 +199,8 @@ extension EngineFixture {
     var bytes = ByteBuffer()
     RowEncoder.append(row, to: &bytes)
     for cut in 0...bytes.count {
-      var (decoder, rest) = (RowDecoder(columns: row.count), bytes)
+      var decoder = RowDecoder(columns: row.count)
+      var rest = bytes
       let rows = try decoder.add(rest.split(cut)) + decoder.add(rest)
       #expect(rows == [row] && !decoder.isWithinRow)
     }

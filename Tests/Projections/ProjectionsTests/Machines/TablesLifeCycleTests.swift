@@ -41,9 +41,8 @@ import Testing
 
   /// Each row has the way to a phase, and the phase to which each event leads from there; nil if the event changes nothing.
   @Test func eachEventLeadsToItsPhase() {
-    let (failed, stuck) = (
-      TablesLifeCycle.Event.takeoverFailed(damage), TablesLifeCycle.Phase.takingOver(failure: damage)
-    )
+    let failed = TablesLifeCycle.Event.takeoverFailed(damage)
+    let stuck = TablesLifeCycle.Phase.takingOver(failure: damage)
     let events: [TablesLifeCycle.Event] = [
       .observed, failed, .opened, .restoreSuspected, .restoreChecked, .closed,
     ]
@@ -87,9 +86,8 @@ import Testing
 
   @Test(arguments: [(1, 29, true), (1, 30, false), (2, 0, false)])
   func backsOffFromTheFailedGenerationOnly(_ number: Int, _ seconds: Int, _ backsOff: Bool) {
-    let (current, later) = (
-      Generation("accounts", number: number, version: 1), now.advanced(by: .seconds(seconds))
-    )
+    let current = Generation("accounts", number: number, version: 1)
+    let later = now.advanced(by: .seconds(seconds))
     #expect(cycle(after: [.failure]).isBackingOff(from: current, at: later) == backsOff)
   }
 }

@@ -51,7 +51,8 @@ struct SpaceModel {
       if rewrap != nil || epoch != generation + 1 {
         return .refused(.epochConflict(current: generation, rewrapping: rewrap))
       }
-      (generation, rewrap) = (epoch, epoch)
+      generation = epoch
+      rewrap = epoch
       return .done(cursor: cursor)
     case .completeEpoch(let epoch):
       if rewrap == nil && epoch == generation { return .unchanged }
@@ -72,7 +73,8 @@ struct SpaceModel {
       return live.isEmpty ? .unchanged : .done(cursor: 0)
     case .renewCursors(let last):
       if last.value <= cursor { return .unchanged }
-      (cursor, renewed) = (last.value + 1, last.value + 1)
+      cursor = last.value + 1
+      renewed = last.value + 1
       for id in records.keys { records[id]?.cursor = cursor }
       for id in files.keys { files[id]?.cursor = cursor }
       return .done(cursor: 0)

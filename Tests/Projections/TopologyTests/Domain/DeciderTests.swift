@@ -19,8 +19,11 @@ import Topology
     var testDescription: String { name }
   }
 
-  private static let (one, two, three) = (NodeID.test(1), NodeID.test(2), NodeID.test(3))
-  private static let (disk, other) = (DiskID.test(1), DiskID.test(2))
+  private static let one = NodeID.test(1)
+  private static let two = NodeID.test(2)
+  private static let three = NodeID.test(3)
+  private static let disk = DiskID.test(1)
+  private static let other = DiskID.test(2)
   private static let members: [TopologyCommand] = [
     .joinNode(1), .addDisk(one, NewDisk(id: disk, name: "a", path: "/a")),
     .updateDisk(one, disk, DiskChange(totalBytes: 100, freeBytes: 60)),

@@ -24,7 +24,8 @@ import Topology
   /// A random command about few nodes, disks and paths, so that conflicts are frequent.
   private func command(_ numbers: inout Numbers) throws -> TopologyCommand {
     func pick(_ count: UInt64) -> UInt64 { UInt64.random(in: 1...count, using: &numbers) }
-    let (node, disk) = (NodeID.test(pick(7)), DiskID.test(pick(12)))
+    let node = NodeID.test(pick(7))
+    let disk = DiskID.test(pick(12))
     let newDisk = NewDisk(
       id: disk, name: "d\(pick(3))", path: "/d\(pick(3))")
     switch pick(14) {

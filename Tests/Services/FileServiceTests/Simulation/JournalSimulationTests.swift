@@ -32,7 +32,8 @@ struct JournalSimulationTests {
 
   private struct History {
     var trees: [Tree] = []
-    var (done, synced) = (0, 0)
+    var done = 0
+    var synced = 0
     var images: [Image] = []
   }
 
@@ -98,9 +99,9 @@ struct JournalSimulationTests {
   }
 
   private func record(seed: UInt64, bug: PlantedBug?) async throws -> History {
-    let (disk, random, history) = (
-      SimulatedFileSystem(seed: seed), SeededRandom(seed: seed), LockedValue(History())
-    )
+    let disk = SimulatedFileSystem(seed: seed)
+    let random = SeededRandom(seed: seed)
+    let history = LockedValue(History())
     @Sendable func crash() {
       history.withLock { history in
         let crash = Crash.allCases[Int(random.next(below: 3))]
@@ -121,9 +122,8 @@ struct JournalSimulationTests {
       files.faults.add(Self.beforeSyncs)
       defer { files.faults.removeAll() }
       for step in 1...12 {
-        let (name, length) = (
-          Self.names[Int(random.next(below: 3))], [10, 5000, 5000, 70_000][Int(random.next(below: 4))]
-        )
+        let name = Self.names[Int(random.next(below: 3))]
+        let length = [10, 5000, 5000, 70_000][Int(random.next(below: 4))]
         let journal = service.checkpointer.journal
         // A torn entry must not pass for damage because its content looks like the next batch.
         var content = try RecordBatch(
@@ -152,7 +152,9 @@ struct JournalSimulationTests {
     on files: any FileSystem, after crash: Crash?, bug: PlantedBug?,
     _ body: (FileService) async throws -> Output
   ) async throws -> Output {
-    let (folder, group, time) = (try TemporaryFolder(), try EventLoopGroup(), SystemTime())
+    let folder = try TemporaryFolder()
+    let group = try EventLoopGroup()
+    let time = SystemTime()
     let pool = try BlockingPool(name: "test", threads: 2, queueLimit: 64)
     let disks = (1...3).map {
       DiskConfiguration(

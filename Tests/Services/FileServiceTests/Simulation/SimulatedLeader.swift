@@ -35,7 +35,8 @@ actor SimulatedLeader {
   private var handle: FileHandle?
 
   init(epoch: UInt32, in environment: Environment) async throws {
-    let (pool, time) = (environment.pool, SkippingTime())
+    let pool = environment.pool
+    let time = SkippingTime()
     let domain = try NamespaceDomain()
     try await environment.log.prepareTopic(of: domain)
     let engine = ProjectionEngine(

@@ -76,7 +76,8 @@ actor UnreliableHolder: ChunkTransport {
   func cutPower() throws {
     let survival: Survival = Bool.random(using: &random) ? .nothing : .everything
     trace.append("power cut, \(survival)")
-    (files, running) = (files.afterCrash(survival), nil)
+    files = files.afterCrash(survival)
+    running = nil
     // Requests end with their connections, but a deposed leader may connect again.
     delayed.removeAll { $0.request.epoch >= accepted.epoch }
     if bug == .holderForgetsEpoch, try files.exists(Self.epochFile) { try files.remove(Self.epochFile) }
@@ -142,7 +143,8 @@ actor UnreliableHolder: ChunkTransport {
     var request = sent
     if bug == .noNewSessionAfterTimeout { request.session = 0 }
     if bug == .holderIgnoresEpoch && request.epoch < accepted.epoch {
-      (request.epoch, request.session) = (accepted.epoch, accepted.session)
+      request.epoch = accepted.epoch
+      request.session = accepted.session
     }
     let reply = try await holder().respond(to: request, content: content)
     let failure = reply.response.failure

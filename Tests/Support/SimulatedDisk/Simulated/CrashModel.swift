@@ -92,8 +92,14 @@ struct FileSurvival {
   init(_ survival: Survival, changes: [FileChange], inode: Int, model: CrashModel) {
     self.changes = changes.count
     switch survival {
-    case .nothing: (pattern, salt, metadataKept) = (.nothing, 0, 0)
-    case .everything: (pattern, salt, metadataKept) = (.everything, 0, changes.count)
+    case .nothing:
+      pattern = .nothing
+      salt = 0
+      metadataKept = 0
+    case .everything:
+      pattern = .everything
+      salt = 0
+      metadataKept = changes.count
     case .random(let seed):
       let random = SeededRandom(seed: seed ^ (UInt64(truncatingIfNeeded: inode) &* 0x9e37_79b9_7f4a_7c15))
       salt = random.next()

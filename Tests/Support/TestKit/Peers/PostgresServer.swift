@@ -188,7 +188,8 @@ public final class PostgresServer: @unchecked Sendable {
   }
 
   private func makeCertificate() throws {
-    let (key, certificate) = ("\(folder)/data/server.key", "\(folder)/data/server.crt")
+    let key = "\(folder)/data/server.key"
+    let certificate = "\(folder)/data/server.crt"
     _ = try InteropProgram.run(
       "env",
       account + [

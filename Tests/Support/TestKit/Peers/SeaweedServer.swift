@@ -4,7 +4,6 @@ import Glibc
 // A SeaweedFS server in a process of its own, or another program that takes the same flags: its files in a folder of its
 // own, its ports chosen here. It is stopped by its process id, at the latest when this process ends, however that ends.
 
-
 /// A running master or volume server.
 ///
 /// `@unchecked Sendable`: what changes is behind a lock.
@@ -113,7 +112,10 @@ public final class SeaweedServer: @unchecked Sendable {
     let lifeline = try Watchdog.start(
       #"[ -n "$(cat)" ] || { kill -9 "$1"; rm -rf "$2" "$3"; }"#,
       ["\(process.pid)", folder.path, logFolder.path])
-    lock.withLock { (self.process, self.lifeline) = (process, lifeline) }
+    lock.withLock {
+      self.process = process
+      self.lifeline = lifeline
+    }
     do {
       try blockUntil {
         if readiness(self) { return true }
@@ -140,7 +142,10 @@ public final class SeaweedServer: @unchecked Sendable {
   @discardableResult
   public func stop(_ signal: Int32 = SIGINT) throws -> Int32? {
     let (running, lifeline) = lock.withLock {
-      defer { (process, self.lifeline) = (nil, nil) }
+      defer {
+        process = nil
+        self.lifeline = nil
+      }
       return (process, self.lifeline)
     }
     guard let running else { return nil }

@@ -24,7 +24,8 @@ public struct ShardRebuilder: Sendable {
   public func run(
     _ paths: VolumePaths, otherDirectories: [FilePath] = []
   ) async throws(ErasureError) -> [Int] {
-    let (files, ignoresChecksums) = (parts.files, ignoresChecksums)
+    let files = parts.files
+    let ignoresChecksums = ignoresChecksums
     let (info, shards, checksums) = try await parts.pool.onShards { () throws(ErasureError) in
       // An unreadable description must not lead to the default counts: the rebuilt shards would be wrong.
       let info = try withNeedles { () throws(NeedleError) in try paths.shardInfo(files) } ?? VolumeInfo()

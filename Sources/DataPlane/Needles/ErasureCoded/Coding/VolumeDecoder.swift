@@ -137,7 +137,8 @@ public struct VolumeDecoder: Sendable {
   private func writeData(
     _ paths: VolumePaths, _ shards: ShardSet, _ checksums: ShardChecksums?, _ layout: ShardLayout
   ) async throws(ErasureError) -> TemporaryFileSet {
-    let (files, dataBytes) = (parts.files, layout.certainBytes)
+    let files = parts.files
+    let dataBytes = layout.certainBytes
     var present = shards.present(layout.shardBytes)
     while true {
       let new = try await parts.pool.onShards { () throws(ErasureError) in

@@ -39,7 +39,8 @@ public struct VolumeEncoder: Sendable {
   /// - Returns: the volume's description with the erasure coding parameters.
   @discardableResult
   public func run(_ volume: NeedleVolume) async throws(ErasureError) -> VolumeInfo {
-    let (files, paths) = (parts.files, volume.paths)
+    let files = parts.files
+    let paths = volume.paths
     let counts = counts ?? ShardCounts(volume.info.shards)
     let snapshot = try await parts.pool.onShards { () throws(ErasureError) in
       let snapshot = try withNeedles { () throws(NeedleError) in try volume.snapshot() }

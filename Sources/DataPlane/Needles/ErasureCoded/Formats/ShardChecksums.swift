@@ -90,7 +90,8 @@ public struct ShardChecksums: Hashable, Sendable {
     else { throw .malformed("checksums of \(table.shards.count) shards") }
     var rows = [Row?](repeating: nil, count: counts.all)
     for row in table.shards {
-      let (shard, checksums) = (Int(row.shard), row.checksums)
+      let shard = Int(row.shard)
+      let checksums = row.checksums
       guard rows.indices.contains(shard), rows[shard] == nil, row.bytes > 0,
         checksums.count % 4 == 0, checksums.count / 4 == (Int(row.bytes) - 1) / covered + 1
       else { throw .malformed("checksums of shard \(shard)") }

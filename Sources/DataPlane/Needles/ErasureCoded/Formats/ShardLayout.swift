@@ -65,7 +65,9 @@ public struct ShardLayout: Hashable, Sendable {
     let smallRows = (dataBytes % largeRow + smallRow - 1) / smallRow
     shardBytes = largeRows * blocks.large + smallRows * blocks.small
     certainBytes = dataBytes
-    (self.dataShards, self.dataBytes, self.blocks) = (dataShards, dataBytes, blocks)
+    self.dataShards = dataShards
+    self.dataBytes = dataBytes
+    self.blocks = blocks
   }
 
   /// The layout of data whose length is unknown, from the length of the shards.
@@ -73,7 +75,9 @@ public struct ShardLayout: Hashable, Sendable {
     // If the length is a multiple of large blocks, the last of them may be small blocks instead.
     let isUncertain = !blocks.isUniform && shardBytes > 0 && shardBytes % blocks.large == 0
     largeRows = (isUncertain ? shardBytes - 1 : shardBytes) / blocks.large
-    (self.dataShards, self.shardBytes, self.blocks) = (dataShards, shardBytes, blocks)
+    self.dataShards = dataShards
+    self.shardBytes = shardBytes
+    self.blocks = blocks
     dataBytes = dataShards * shardBytes
     certainBytes = isUncertain ? largeRows * dataShards * blocks.large : dataBytes
   }

@@ -34,7 +34,9 @@ extension ErasureStore {
   }
 
   private func scrubIndex(of volume: ErasureVolume) async throws(ErasureError) -> ShardScrub {
-    let (files, path, width) = (parts.files, volume.paths.path(.shardIndex), parts.offsetWidth)
+    let files = parts.files
+    let path = volume.paths.path(.shardIndex)
+    let width = parts.offsetWidth
     return try await lowPriorityParts.pool.onShards { () throws(ErasureError) in
       var scrub = ShardScrub()
       do throws(FileError) {
@@ -85,7 +87,9 @@ extension ErasureStore {
     of needles: NeedleScrub, _ depth: ShardScrubDepth, from others: some ShardSource,
     _ limiter: inout BackgroundRateLimiter
   ) async throws(ErasureError) {
-    let (volume, layout, rows) = (needles.volumes[0], needles.layout, needles.index)
+    let volume = needles.volumes[0]
+    let layout = needles.layout
+    let rows = needles.index
     var (lost, offset) = try await lowPriorityParts.pool.onShards { () throws(ErasureError) in
       (try LostShardRows(rows, of: volume.id), (0..<rows.count).reduce(0) { max($0, rows[$1].offset) })
     }
@@ -102,7 +106,8 @@ extension ErasureStore {
           found.append(bytes)
         }
       }
-      let (window, start) = (ByteBuffer(joining: found), offset)
+      let window = ByteBuffer(joining: found)
+      let start = offset
       while offset + NeedleVersion.headerBytes <= start + window.count {
         let bytes = window.slice(from: offset - start, count: NeedleVersion.headerBytes)
         guard let header = NeedleHeader(bytes.readable), header.size >= 0 else { return }

@@ -59,7 +59,9 @@ struct NeedleScrub: Sendable {
 
   init(_ volumes: [ErasureVolume], includesDeleted: Bool) throws(ErasureError) {
     guard let index = volumes[0].index else { throw .stopped(volumes[0].id) }
-    (self.volumes, self.includesDeleted, self.index) = (volumes, includesDeleted, index)
+    self.volumes = volumes
+    self.includesDeleted = includesDeleted
+    self.index = index
     layout = try volumes[0].layout()
   }
 
@@ -69,7 +71,8 @@ struct NeedleScrub: Sendable {
   ///   the end.
   mutating func readNextBatch() -> (bytes: Int, unfinished: [ScrubbedNeedle])? {
     if position == index.count { return nil }
-    var (bytes, unfinished) = (0, [ScrubbedNeedle]())
+    var bytes = 0
+    var unfinished = [ScrubbedNeedle]()
     let end = min(position + Self.batchRows, index.count)
     while position < end, bytes < Self.batchBytes {
       let row = index[position]

@@ -46,7 +46,9 @@ public final class ErasureStore: Sendable {
     _ volumes: VolumeStore, _ layout: VolumeEncoder.Layout, _ lowPriorityPool: BlockingPool?,
     _ onChange: @escaping @Sendable (ShardChange) -> Void
   ) {
-    (self.volumes, self.layout, self.onChange) = (volumes, layout, onChange)
+    self.volumes = volumes
+    self.layout = layout
+    self.onChange = onChange
     var parts = volumes.parts
     if let lowPriorityPool { parts.pool = lowPriorityPool }
     lowPriorityParts = parts
@@ -475,7 +477,8 @@ extension ErasureStore {
   private func replacement(
     of group: DiscoveredShards, among groups: [DiscoveredShards]
   ) throws(ErasureError) -> NeedleVolume? {
-    let (paths, files) = (group.paths, parts.files)
+    let paths = group.paths
+    let files = parts.files
     let info = try withNeedles { () throws(NeedleError) in try paths.shardInfo(files) } ?? VolumeInfo()
     if let beside = volume(of: paths, in: group.location), beside.statistics.dataBytes >= info.dataFileBytes {
       let isIncomplete = try ErasureError.wrapFileErrors { () throws(FileError) in
@@ -509,7 +512,8 @@ extension VolumePaths {
     var empty: VolumePaths?
     for location in locations {
       var paths = self
-      (paths.directory, paths.indexDirectory) = (location.settings.path, location.indexPath)
+      paths.directory = location.settings.path
+      paths.indexDirectory = location.indexPath
       guard let indexed = try paths.withShardIndex(files) else { continue }
       if try indexed.hasUsedShardIndex(files) { return indexed }
       empty = empty ?? indexed
@@ -527,7 +531,8 @@ extension VolumePaths {
     // Directories may share an index directory. A copied index comes last: with it the shards are complete.
     if try !hasUsedShardIndex(files) { copiedFiles += [.shardJournal, .shardIndex] }
     for file in copiedFiles {
-      let (original, copy) = (owner.path(file), path(file))
+      let original = owner.path(file)
+      let copy = path(file)
       guard let bytes = try files.sizeIfExists(original), try files.sizeIfExists(copy) ?? 0 == 0 else {
         continue
       }
@@ -726,7 +731,8 @@ extension ErasureStore {
     try await locks.withLock(id) { () async throws(ErasureError) in
       let all = Array(0..<ShardCounts.shardsMaximum)
       unmountLocked(id, all, encodedBefore: time)
-      let (paths, files) = (paths(id, collection, in: location), parts.files)
+      let paths = paths(id, collection, in: location)
+      let files = parts.files
       let isEarlier = try await parts.pool.onShards { () throws(ErasureError) in
         // A copy may be meant to replace a description that cannot be read.
         guard let own = try? paths.encodingTime(files), own > 0, own < time else { return false }
@@ -917,7 +923,6 @@ extension DiskLocation {
 // Encoding, rebuilding and decoding may take minutes. They run on low-priority threads, and block only other
 // operations on the same volume.
 
-
 extension ErasureStore {
   /// Encodes a volume into shards beside it, and replaces existing ones. The new shards are not mounted.
   public func encode(_ volume: NeedleVolume) async throws(ErasureError) {
@@ -1024,12 +1029,16 @@ extension ErasureStore {
     let allPaths = locations.map { paths(id, collection, in: $0) }
     return try await parts.pool.onShards { () throws(ErasureError) in
       let best = try ErasureError.wrapFileErrors { () throws(FileError) -> VolumePaths? in
-        var (best, most) = (VolumePaths?.none, -1)
+        var best = VolumePaths?.none
+        var most = -1
         for paths in allPaths where try paths.withShardIndex(files) != nil {
           let count = try (0..<ShardCounts.shardsMaximum).count { (shard) throws(FileError) in
             try files.sizeIfExists(paths.shardPath(shard)) ?? 0 > 0
           }
-          if count > most { (best, most) = (paths, count) }
+          if count > most {
+            best = paths
+            most = count
+          }
         }
         return best
       }

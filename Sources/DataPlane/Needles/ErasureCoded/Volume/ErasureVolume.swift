@@ -62,8 +62,12 @@ public final class ErasureVolume: Sendable {
     _ paths: VolumePaths, _ parts: VolumeDependencies, _ info: VolumeInfo, _ version: NeedleVersion,
     _ shardIndex: ShardIndex
   ) {
-    (id, collection, self.paths) = (paths.id, paths.collection, paths)
-    (self.parts, self.info, self.version) = (parts, info, version)
+    id = paths.id
+    collection = paths.collection
+    self.paths = paths
+    self.parts = parts
+    self.info = info
+    self.version = version
     counts = ShardCounts(info.shards)
     code = ReedSolomon(counts)
     reconstructor = ShardReconstructor(code)

@@ -61,7 +61,8 @@ struct NeedleRepair<Others: ShardSource>: Sendable {
     _ piece: ShardRange, _ shards: [ByteBuffer?]
   ) throws(ErasureError) -> (ByteBuffer, [Int]) {
     let volume = ranges.volume
-    var (shards, corrupt) = (shards, [Int]())
+    var shards = shards
+    var corrupt = [Int]()
     do {
       corrupt = try volume.code.wrongShards(among: shards) ?? []
     } catch {

@@ -157,7 +157,8 @@ extension ErasureVolume {
   func reconstructionSources(of piece: ShardRange, in state: State) -> [ShardReconstructor.Source] {
     // Always the same shards, data before parity: what was read for one needle is in memory for the next.
     // Failed shards come last.
-    var (sources, failed): ([ShardReconstructor.Source], [ShardReconstructor.Source]) = ([], [])
+    var sources: [ShardReconstructor.Source] = []
+    var failed: [ShardReconstructor.Source] = []
     for shard in 0..<counts.all where shard != piece.shard {
       guard let file = state.shards[shard], file.bytes - piece.offset >= piece.count else {
         continue

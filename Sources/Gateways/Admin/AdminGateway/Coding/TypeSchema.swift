@@ -18,7 +18,8 @@ struct TypeSchema {
   init(of type: (some Decodable).Type) {
     let probe = Probe()
     do { _ = try probe.decode(type) } catch { unsupported() }
-    (schema, members) = (probe.schema, probe.members)
+    schema = probe.schema
+    members = probe.members
   }
 
   static func object(_ members: [Member]) -> OpenAPISchema {

@@ -53,8 +53,11 @@ extension BoundOperation {
 
   /// Adds the members of the request, each in its place and with its example.
   fileprivate func describingRequest(_ operation: Operation) throws -> Operation {
-    var (operation, body, bodyExample) = (operation, [TypeSchema.Member](), JSONObject())
-    let (members, example) = (TypeSchema(of: requestType).members, try JSONValue(encoding: example))
+    var operation = operation
+    var body = [TypeSchema.Member]()
+    var bodyExample = JSONObject()
+    let members = TypeSchema(of: requestType).members
+    let example = try JSONValue(encoding: example)
     precondition(
       Set(members.map(\.name)).isSuperset(of: route.parameters + route.subject),
       "\(route.name) names a member that its request lacks")

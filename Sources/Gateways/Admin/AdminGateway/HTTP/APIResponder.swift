@@ -179,7 +179,9 @@ public final class APIResponder: HTTPHandler {
 
   /// Moves lines between the connection and the work until it ends. Returns nil if the response was a stream.
   private func drive(_ call: RunningCall, _ exchange: inout Exchange) async throws -> HTTPResponse? {
-    var (input, received, isIdle) = (LineBuffer(memory: call.reserveMemory()), 0, true)
+    var input = LineBuffer(memory: call.reserveMemory())
+    var received = 0
+    var isIdle = true
     for await event in call.events {
       switch event {
       case .needsLines:

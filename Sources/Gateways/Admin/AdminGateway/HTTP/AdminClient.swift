@@ -75,7 +75,8 @@ public final class AdminClient: Sendable {
 
   private func request(_ route: OperationRoute, _ request: JSONValue) throws -> HTTPClientRequest {
     let (target, json) = try route.request(with: request)
-    var (fields, body) = (HTTPFields(), HTTPRequestBody.none)
+    var fields = HTTPFields()
+    var body = HTTPRequestBody.none
     if let token { fields.append("Authorization", "Bearer \(token.reveal())") }
     if let json {
       fields.append("Content-Type", "application/json")
@@ -88,7 +89,8 @@ public final class AdminClient: Sendable {
   private func upload(_ request: HTTPClientRequest, _ input: () async throws -> ByteBuffer?) async throws
     -> HTTPClientResponse
   {
-    let (demands, pieces) = (AsyncChannel<Void>(), AsyncChannel<ByteBuffer?>())
+    let demands = AsyncChannel<Void>()
+    let pieces = AsyncChannel<ByteBuffer?>()
     var streamed = request
     streamed.fields.append("Content-Type", APIResponder.lineType)
     streamed.body = .producer(

@@ -85,7 +85,8 @@ public struct AdminResponder: HTTPHandler {
   }
 
   private static func isForConsole(_ request: HTTPRequestHead) -> Bool {
-    let (path, fields) = (request.path, request.fields)
+    let path = request.path
+    let fields = request.fields
     if path == "/" {
       // Programs that watch the start page keep getting the plain one.
       return fields.contains("cookie") || fields.contains("sec-fetch-site") || fields.contains("referer")

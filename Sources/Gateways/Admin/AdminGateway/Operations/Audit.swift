@@ -53,7 +53,8 @@ public enum AuditTopic {
     _ request: some PageRequest, of extent: OffsetRange, hidingSubjectsOf hidden: Set<String> = [],
     reader: (LogOffset) throws -> BatchReader
   ) throws -> Page<AuditEntry> {
-    let (first, limit) = (extent.first.value, try request.checkedLimit())
+    let first = extent.first.value
+    let limit = try request.checkedLimit()
     guard let cursor = try request.lastKey().map({ Int64($0) }) ?? extent.end.value else {
       throw CommandFailure(.usage, "cursor is not the member next of an earlier page")
     }

@@ -54,7 +54,8 @@ public final class JobStep: Sendable {
   public func advance(to done: Int) { state.withLock { $0.advance(to: done, at: elapsed) } }
 
   fileprivate var progress: Job.Progress {
-    let (state, now) = (state.withLock { $0 }, elapsed)
+    let state = state.withLock { $0 }
+    let now = elapsed
     let unit = if case .items(let name) = state.unit { name } else { "bytes" }
     return Job.Progress(
       step: state.label, unit: unit, done: state.done, total: state.total,
@@ -111,7 +112,8 @@ public final class JobTable: Sendable {
       guard let call else { return job }
       var job = job
       let state = call.state.withLock { $0 }
-      (job.progress, job.warnings) = (state.step?.progress, state.warnings)
+      job.progress = state.step?.progress
+      job.warnings = state.warnings
       return job
     }
 
@@ -263,9 +265,12 @@ public final class JobTable: Sendable {
       entry.job = entry.current
       entry.job.endedAt = time.wall
       switch result {
-      case .success(let outcome): (entry.job.state, entry.job.result) = (.succeeded, outcome.response)
+      case .success(let outcome):
+        entry.job.state = .succeeded
+        entry.job.result = outcome.response
       case .failure(let problem):
-        (entry.job.state, entry.job.problem) = (entry.call?.cancellation == nil ? .failed : .stopped, problem)
+        entry.job.state = entry.call?.cancellation == nil ? .failed : .stopped
+        entry.job.problem = problem
       }
       entry.call = nil
       // It goes to the end, so that a long job is not forgotten before those that ended earlier.

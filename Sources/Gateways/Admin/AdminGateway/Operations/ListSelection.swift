@@ -129,7 +129,8 @@ struct ListSelection {
 
   /// Compares bytes, which is many times as fast as the search of `String`.
   private static func contains(_ part: String, in text: String) -> Bool {
-    var (part, text) = (part, text)
+    var part = part
+    var text = text
     return part.withUTF8 { part in
       text.withUTF8 { text in
         guard let wanted = part.baseAddress, let first = part.first else { return true }

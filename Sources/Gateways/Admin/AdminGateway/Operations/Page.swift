@@ -84,7 +84,8 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
     member: (Int, String) -> JSONValue?, item: (Int) throws -> Item
   ) throws {
     let selection = try ListSelection(request, members: Self.itemMembers)
-    let (limit, last) = (try request.checkedLimit(), try request.lastKey().map(selection.place(ofCursor:)))
+    let limit = try request.checkedLimit()
+    let last = try request.lastKey().map(selection.place(ofCursor:))
     var first: [(place: ListSelection.Place, index: Int)] = []
     var bound: ListSelection.Place?
     var total = 0
@@ -100,10 +101,12 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
       encoded = members
       return ListSelection.member(name, of: members)
     }
-    let (isFiltered, isOrdered) = (selection.isFiltered, selection.isOrdered)
+    let isFiltered = selection.isFiltered
+    let isOrdered = selection.isOrdered
     // Steps of a large prime scatter the items, so that most are dropped after one comparison even if they come in reverse. Short
     // runs stay together for the CPU's caches.
-    let (runLength, runs) = (32, (count + 31) / 32)
+    let runLength = 32
+    let runs = (count + 31) / 32
     for step in 0..<runs * runLength {
       index = step / runLength * 2_654_435_761 % runs * runLength + step % runLength
       if index >= count { continue }

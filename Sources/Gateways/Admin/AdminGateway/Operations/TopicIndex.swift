@@ -17,8 +17,12 @@ public struct TopicIndex: Sendable {
 
     init(_ partitions: [Partition], id: UUID?, _ reserved: ReservedNames) {
       let topic = partitions[0].id.topic
-      (name, isSystem, self.partitions, self.id) = (topic.text, reserved.isSystem(topic), partitions, id)
-      (records, bytes) = (JSONNumber(partitions.records), JSONNumber(partitions.bytes))
+      name = topic.text
+      isSystem = reserved.isSystem(topic)
+      self.partitions = partitions
+      self.id = id
+      records = JSONNumber(partitions.records)
+      bytes = JSONNumber(partitions.bytes)
     }
   }
 
@@ -32,7 +36,8 @@ public struct TopicIndex: Sendable {
   /// - Parameter only: limits the index to one topic.
   public init(of log: EventLog, only: TopicName?, _ reserved: ReservedNames, at now: MonotonicInstant) throws
   {
-    (version, madeAt) = (log.topicsVersion, now)
+    version = log.topicsVersion
+    madeAt = now
     let topics = try only.map { $0.isInternal ? [] : [try log.topic($0)] } ?? log.unsortedTopics
     var rows = only?.isInternal == false ? [] : [Row([log.topicList], id: nil, reserved)]
     rows.reserveCapacity(topics.count + 1)

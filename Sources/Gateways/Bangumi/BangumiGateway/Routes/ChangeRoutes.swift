@@ -17,7 +17,8 @@ extension RouteTable {
         .accepts(.json(EntitySchemas.subjectCollectionChange)).responds(202, "Stored."),
       scope: .collections, members: CollectionChange.members
     ) { request, body in
-      let (subject, change) = (try request.id("subject_id"), try CollectionChange(body))
+      let subject = try request.id("subject_id")
+      let change = try CollectionChange(body)
       try await request.submit(.collectSubject(subject: subject, change: change, by: request.requester))
       return HTTPResponse(202)
     }
@@ -27,7 +28,8 @@ extension RouteTable {
         .accepts(.json(EntitySchemas.subjectCollectionChange)).responds(204, "Stored."),
       scope: .collections, members: CollectionChange.members
     ) { request, body in
-      let (subject, change) = (try request.id("subject_id"), try CollectionChange(body))
+      let subject = try request.id("subject_id")
+      let change = try CollectionChange(body)
       try await request.submit(.changeCollection(subject: subject, change: change, by: request.requester))
       return HTTPResponse(204)
     }
@@ -90,7 +92,8 @@ extension RouteTable {
         .returns(EntitySchemas.index).refuses(400, 401),
       scope: .indices, members: ["title", "description"]
     ) { request, body in
-      let (title, description) = (try body.indexText("title"), try body.indexText("description"))
+      let title = try body.indexText("title")
+      let description = try body.indexText("description")
       let index = try await request.submit(
         .createIndex(title: title, description: description, by: request.requester)
       ).createdIndex
@@ -102,7 +105,8 @@ extension RouteTable {
         .accepts(.json(EntitySchemas.indexChange)).responds(200, "Stored."),
       scope: .indices, members: ["title", "description"]
     ) { request, body in
-      let (title, description) = (try body.indexText("title"), try body.indexText("description"))
+      let title = try body.indexText("title")
+      let description = try body.indexText("description")
       let index = try request.id("index_id")
       try await request.submit(
         .editIndex(index: index, title: title, description: description, by: request.requester))
@@ -132,7 +136,8 @@ extension RouteTable {
         .responds(200, "Removed."),
       scope: .indices
     ) { request in
-      let (subject, index) = (try request.id("subject_id"), try request.id("index_id"))
+      let subject = try request.id("subject_id")
+      let index = try request.id("index_id")
       try await request.submit(.removeIndexSubject(index: index, subject: subject, by: request.requester))
       return HTTPResponse()
     }
@@ -153,7 +158,8 @@ extension RouteTable {
 
 extension BangumiRequest {
   fileprivate func putIndexSubject(_ id: Int64, _ body: RequestBody) async throws -> HTTPResponse {
-    let (comment, order) = (try body.indexText("comment"), try body.number("sort") ?? 0)
+    let comment = try body.indexText("comment")
+    let order = try body.number("sort") ?? 0
     try await submit(
       .putIndexSubject(
         index: try self.id("index_id"), subject: id, order: order, comment: comment, by: requester))

@@ -9,7 +9,8 @@ extension RouteTable {
     func operation(_ id: String, _ summary: String) -> Operation {
       kind.group.operation(id, summary).id("\(kind)_id").refuses(400, 404)
     }
-    let (path, name) = ("/\(kind)s/{\(kind)_id}", kind.title)
+    let path = "/\(kind)s/{\(kind)_id}"
+    let name = kind.title
     let details = operation("get\(name)ById", "A \(kind)").redirects("A merged \(kind).")
     get(
       RoutePattern("\(path)/image"),

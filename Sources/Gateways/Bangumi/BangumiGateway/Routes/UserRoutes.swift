@@ -52,7 +52,8 @@ extension RouteTable {
         .returns(EntitySchemas.episodeCollection).refuses(401).needsUser()
     ) { try await $0.getEpisodeCollection() }
     for kind in MonoKind.allCases {
-      let (path, name) = ("/users/{username}/collections/-/\(kind)s", kind.title)
+      let path = "/users/{username}/collections/-/\(kind)s"
+      let name = kind.title
       let schema = kind == .character ? EntitySchemas.characterCollection : EntitySchemas.personCollection
       get(
         RoutePattern(path),

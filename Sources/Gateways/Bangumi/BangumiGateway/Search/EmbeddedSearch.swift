@@ -45,7 +45,8 @@ public final class EmbeddedSearch: SearchEngine {
     var query = DocumentIndex.Query(search.keyword)
     query.conditions = search.filter.conditions.map { $0.map(\.condition) }
     query.sort = search.sort
-    (query.limit, query.offset) = (search.page.limit, search.page.offset)
+    query.limit = search.page.limit
+    query.offset = search.page.offset
     do {
       let result = try await searching.run { [query] in index.documents.read { $0.search(query) } }
       return (result.ids, Int64(result.total))

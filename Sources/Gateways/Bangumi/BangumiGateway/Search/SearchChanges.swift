@@ -29,7 +29,8 @@ final class SearchChanges: Sendable {
 
   func add(_ row: ChangedRow) {
     guard let source = SearchSource(table: row.table.name) else { return }
-    let (ids, isEdited) = (row.values(of: source.keyColumn), row.isChanged(in: source.editedColumns))
+    let ids = row.values(of: source.keyColumn)
+    let isEdited = row.isChanged(in: source.editedColumns)
     update(source.index) { outdated in
       for case .integer(let id) in ids { outdated.add(id, isEdited: isEdited) }
     }

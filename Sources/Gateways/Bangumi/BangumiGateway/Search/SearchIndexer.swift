@@ -105,7 +105,8 @@ final class SearchIndexer {
   }
 
   private func updateChanged(_ index: LiveIndex) async throws {
-    let (name, key) = (index.name, index.name.key)
+    let name = index.name
+    let key = index.name.key
     let ids = changes.update(name) { $0.takeTurn() }
     if ids.isEmpty { return }
     do {
@@ -117,7 +118,8 @@ final class SearchIndexer {
   }
 
   private func scanPage(of index: LiveIndex, after lastID: Int64) async throws {
-    let (name, key) = (index.name, index.name.key)
+    let name = index.name
+    let key = index.name.key
     let page = try await rows(of: name, where: "\(key) > \(lastID) ORDER BY \(key) LIMIT \(Self.pageRows)")
     guard let next = page.last?.number(name.key) else { return try await finishScan(of: index) }
     guard next > lastID else { throw SearchError.rowsOutOfOrder }
@@ -145,7 +147,8 @@ final class SearchIndexer {
   private func update(_ index: LiveIndex, from rows: [Row], expecting ids: Set<Int64>) async throws {
     let name = index.name
     try await pool.perform(refusal: { $0 as any Error }) {
-      var (documents, removed) = ([IndexedDocument](), ids)
+      var documents = [IndexedDocument]()
+      var removed = ids
       for row in rows {
         if let document = name.document(row.texts) {
           documents.append(try IndexedDocument(document, in: name))

@@ -84,7 +84,10 @@ final class DetailCache: Sendable {
 
     mutating func removeAll() {
       changes += 1
-      (entries, places, hand, bytes) = ([], [:], 0, 0)
+      entries = []
+      places = [:]
+      hand = 0
+      bytes = 0
     }
   }
 

@@ -18,7 +18,10 @@ final class SubjectLists: Sendable {
     /// Counts the changes, after which lists that were read before must not be added.
     var changes: UInt64 = 0
 
-    mutating func removeLists() { (lists, bytes) = ([:], 0) }
+    mutating func removeLists() {
+      lists = [:]
+      bytes = 0
+    }
   }
 
   private static let bytesMaximum = 16 << 20

@@ -33,7 +33,8 @@ package struct ResourcePath: Hashable, Sendable {
         scanner.take("/"), let host = scanner.take(while: { !"/?#".utf8.contains($0) })?.lowercasedASCII
       else { throw Self.malformed("neither an absolute URL nor an absolute path") }
       // The scheme is not compared: a proxy may have ended TLS.
-      let (own, port) = (authority?.lowercasedASCII ?? host, scheme == "https" ? ":443" : ":80")
+      let own = authority?.lowercasedASCII ?? host
+      let port = scheme == "https" ? ":443" : ":80"
       isLocal =
         ["http", "https"].contains(scheme) && (host == own || host == own + port || host + port == own)
     }

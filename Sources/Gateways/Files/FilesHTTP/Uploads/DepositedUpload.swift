@@ -33,7 +33,9 @@ final class DepositedUpload: Sendable {
       length > Deposit.bytesMinimum,
       memory.tryResize(to: min(length, Self.depositsMaximum * Deposit.bytesMaximum))
     else { return nil }
-    (self.length, self.table, self.memory) = (length, table, memory)
+    self.length = length
+    self.table = table
+    self.memory = memory
     state = LockedValue(State(missing: length))
   }
 
@@ -74,7 +76,8 @@ final class DepositedUpload: Sendable {
     let deposit = Deposit(on: table.node, count: count)
     table.add(content, as: deposit) { [permits] in permits.release() }
     state.withLock { state in
-      (state.missing, state.rest) = (state.missing - count, rest)
+      state.missing = state.missing - count
+      state.rest = rest
       state.deposits = state.deposits.filter { table[$0] != nil } + [deposit]
     }
     var line = deposit.name
@@ -89,7 +92,8 @@ extension FileRequest {
     let malformed = HTTPError.badRequest(
       code: "malformed_deposits", "the body does not name the announced content")
     guard let node = server.configuration.content else { throw malformed }
-    var (offset, line) = (0, ByteBuffer())
+    var offset = 0
+    var line = ByteBuffer()
     while let piece = try await exchange.nextChunk() {
       for byte in [UInt8](piece) {
         guard byte == UInt8(ascii: "\n") || line.count > Deposit.nameBytesMaximum else {

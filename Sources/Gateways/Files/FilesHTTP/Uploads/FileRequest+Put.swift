@@ -73,7 +73,8 @@ extension FileRequest {
     at start: UInt64, end: UInt64, from next: () async throws -> ByteBuffer?,
     write: (ByteBuffer, UInt64) async throws -> Void
   ) async throws {
-    var (offset, batch) = (start, ByteBuffer())
+    var offset = start
+    var batch = ByteBuffer()
     while true {
       let piece: ByteBuffer?
       do { piece = try await next() } catch {
@@ -86,7 +87,8 @@ extension FileRequest {
       if offset + UInt64(batch.count) > end { throw HTTPError.bodyTooLarge(limit: Int(end - start)) }
       if batch.count < Batch.contentBytes { continue }
       try await write(batch, offset)
-      (offset, batch) = (offset + UInt64(batch.count), ByteBuffer())
+      offset = offset + UInt64(batch.count)
+      batch = ByteBuffer()
     }
   }
 

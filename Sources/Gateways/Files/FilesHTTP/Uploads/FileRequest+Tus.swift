@@ -26,7 +26,9 @@ struct Upload: Sendable {
   let put: HTTPRequestHead
 
   init(length: UInt64, to path: ResourcePath, metadata: String, for request: FileRequest) {
-    (self.length, self.metadata, user) = (length, metadata, PercentEncoding.encode(request.user.name))
+    self.length = length
+    self.metadata = metadata
+    user = PercentEncoding.encode(request.user.name)
     let conditions = Self.conditionFields.map { request.head.fields[$0] ?? "" }
     put = Self.put(path.href(), authority: request.head.authority ?? "", conditions)
   }
@@ -36,7 +38,9 @@ struct Upload: Sendable {
     guard lines.count == 5 + Self.conditionFields.count, let length = UInt64(lines[0]),
       let path = try? ResourcePath(parsing: lines[3])
     else { return nil }
-    (self.length, user, metadata) = (length, lines[1], lines[2])
+    self.length = length
+    user = lines[1]
+    metadata = lines[2]
     put = Self.put(path.href(), authority: lines[4], Array(lines[5...]))
   }
 

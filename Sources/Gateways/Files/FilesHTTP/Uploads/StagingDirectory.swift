@@ -54,7 +54,8 @@ struct StagingDirectory: Sendable {
       Self.node(for: entry.path, mode: mode), as: staged.contentName, in: staged.directory,
       [.write, .exclusive], as: access.owner)
     do {
-      let (model, inode) = (entry.existing?.kind == .file ? entry.existing : nil, file.attributes.inode)
+      let model = entry.existing?.kind == .file ? entry.existing : nil
+      let inode = file.attributes.inode
       if let policy = try await files.findAttribute(
         Self.policyAttribute, of: (model ?? entry.directory).inode),
         try await policy != files.findAttribute(Self.policyAttribute, of: inode)

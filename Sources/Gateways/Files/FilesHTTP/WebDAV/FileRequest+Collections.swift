@@ -189,7 +189,8 @@ extension FileRequest {
   // MARK: Copying
 
   func copy() async throws -> HTTPResponse {
-    let (destination, isShallow) = (try destination(), try depth(allowing: [0]) == 0)
+    let destination = try destination()
+    let isShallow = try depth(allowing: [0]) == 0
     return try await server.paths.withLock(destination) {
       let origin = try await entry(at: path, mustExist: true)
       guard let source = origin.existing else { throw HTTPError.notFound() }
@@ -229,7 +230,8 @@ extension FileRequest {
 
   /// Throws ENOSPC unless a copy fits in the place of its destination, which would otherwise be deleted for good, and in vain.
   private func checkSpace(forCopyOf source: FileAttributes, replacing old: FileAttributes) async throws {
-    let (needed, freed) = (try await total(\.size, of: source), try await total(\.storedBytes, of: old))
+    let needed = try await total(\.size, of: source)
+    let freed = try await total(\.storedBytes, of: old)
     guard needed > freed, try await needed - freed > files.statistics().freeBytes else { return }
     throw FileOperationError(.noSpace, "the copy needs \(needed) bytes")
   }

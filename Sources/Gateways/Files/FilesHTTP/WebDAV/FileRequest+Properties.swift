@@ -57,7 +57,8 @@ extension ReadingRequest {
 
   func findProperties(_ exchange: inout Exchange) async throws {
     let query = try PropertyQuery(try await exchange.xmlBody())
-    let (depth, resource) = (try depth(allowing: [0, 1]), try await resource())
+    let depth = try depth(allowing: [0, 1])
+    let resource = try await resource()
     let listsMembers = resource.isDirectory && depth != 0
     if listsMembers {
       if depth == nil { throw HTTPError(403, condition: "propfind-finite-depth") }
@@ -90,7 +91,8 @@ extension ReadingRequest {
     let mayRead = (try? Permissions.check(.read, of: resource, for: caller)) != nil
     let needsDead = query.includesAll || query.names.contains { LiveProperty($0) == nil }
     let dead = needsDead && mayRead ? try await deadProperties(of: resource) : []
-    var (found, missing) = ([XMLNode](), [XMLNode]())
+    var found = [XMLNode]()
+    var missing = [XMLNode]()
     if query.includesAll {
       found = LiveProperty.allCases.compactMap { value(of: $0, resource, at: path, nil) } + dead
     }
@@ -113,7 +115,8 @@ extension ReadingRequest {
     of property: LiveProperty, _ resource: FileAttributes, at path: ResourcePath,
     _ usage: FileSystemStatistics?
   ) -> XMLNode? {
-    let (name, isFile) = (property.rawValue, resource.kind == .file)
+    let name = property.rawValue
+    let isFile = resource.kind == .file
     let text: String?
     switch property {
     case .resourceType: return .dav(name, isFile ? [] : [.dav("collection")])
@@ -198,7 +201,8 @@ extension FileRequest {
     for change in changes { values[change.name] = change.value }
     let new = (old.map(\.name) + changes.map(\.name)).compactMap { values.removeValue(forKey: $0) }
     if new == old { return true }
-    let (name, document) = (Self.propertiesAttribute, XMLNode.dav("prop", new).document)
+    let name = Self.propertiesAttribute
+    let document = XMLNode.dav("prop", new).document
     guard document.count <= NamespaceLimits.extendedAttributeValueBytesMaximum,
       (try? XMLNode(parsing: document)) != nil
     else { return false }

@@ -157,7 +157,8 @@ public final class KafkaAuthenticator: Sendable {
   private func unknown<Function>(
     _ credentials: SCRAM.Credentials<Function>, _ user: String
   ) -> SCRAM.Credentials<Function> {
-    let (name, key) = (ByteBuffer(user), saltKey)
+    let name = ByteBuffer(user)
+    let key = saltKey
     let code = HMAC<SHA256>.code(of: name.readable, key: key.readable)
     var credentials = credentials
     credentials.salt = code.withBytes { ByteBuffer(copying: $0) }.slice(from: 0, count: 16)

@@ -20,7 +20,8 @@ extension KafkaBroker {
     let brokers = await confirmedBrokers(context)
     var request = request
     if request.resources.count > Self.documentedResourcesMaximum {
-      (request.includeDocumentation, request.includeSynonyms) = (false, false)
+      request.includeDocumentation = false
+      request.includeSynonyms = false
     }
     return DescribeConfigsResponse {
       $0.resources = request.resources.map { requested in
@@ -176,7 +177,12 @@ extension KafkaBroker {
         guard await passesBarrier() else { throw CallFailure(controlling: .notLeader) }
         try await alterTopic(name, changes, validateOnly: true)
       } else {
-        try await perform(LeaderRequest { ($0.kind, $0.name, $0.changes) = (.alterTopic, name, changes) })
+        try await perform(
+          LeaderRequest {
+            $0.kind = .alterTopic
+            $0.name = name
+            $0.changes = changes
+          })
       }
       return nil
     } catch {
@@ -206,7 +212,8 @@ extension KafkaBroker {
   private static func value(after change: ConfigChange, _ settings: TopicSettings) throws(CallFailure)
     -> String?
   {
-    let (name, element) = (change.name, change.value ?? "")
+    let name = change.name
+    let element = change.value ?? ""
     let operation = ConfigChange.Operation(rawValue: change.configOperation)
     switch operation {
     case .set: return change.value
@@ -234,7 +241,11 @@ extension ConfigChange {
   }
 
   fileprivate init(setting name: String, to value: String?) {
-    self.init { ($0.name, $0.configOperation, $0.value) = (name, Operation.set.rawValue, value) }
+    self.init {
+      $0.name = name
+      $0.configOperation = Operation.set.rawValue
+      $0.value = value
+    }
   }
 }
 
@@ -249,7 +260,8 @@ extension TopicConfig {
   fileprivate func described(
     _ settings: TopicSettings, defaults: TopicSettings, _ request: DescribeConfigsRequest
   ) -> DescribeConfigsResponse.Resource.Config {
-    let (value, source) = (value(in: settings), source(in: settings, defaults: defaults))
+    let value = value(in: settings)
+    let source = source(in: settings, defaults: defaults)
     return DescribeConfigsResponse.Resource.Config {
       $0.name = name
       $0.value = value

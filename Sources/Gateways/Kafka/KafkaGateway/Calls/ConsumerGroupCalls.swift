@@ -23,7 +23,8 @@ extension KafkaBroker {
       }
     } catch {
       return ConsumerGroupHeartbeatResponse {
-        ($0.errorCode, $0.errorMessage) = (error.error, error.message)
+        $0.errorCode = error.error
+        $0.errorMessage = error.message
         $0.memberID = request.memberID
       }
     }
@@ -59,22 +60,33 @@ extension KafkaBroker {
     _ group: ConsumerGroup, _ names: [UUID: String], _ result: inout ConsumerGroupDescribeResponse.Group
   ) {
     result.groupState = group.stateName
-    (result.groupEpoch, result.assignmentEpoch) = (group.epoch, group.epoch)
+    result.groupEpoch = group.epoch
+    result.assignmentEpoch = group.epoch
     result.assignorName = group.assignor.rawValue
     result.members = group.members.values.sorted { $0.id < $1.id }.map { member in
       ConsumerGroupDescribeResponse.Group.Member {
         $0.memberID = member.id
-        ($0.instanceID, $0.rackID) = (member.instanceID, member.rackID)
+        $0.instanceID = member.instanceID
+        $0.rackID = member.rackID
         $0.memberEpoch = member.epoch
-        ($0.clientID, $0.clientHost) = (member.clientID, member.clientHost)
+        $0.clientID = member.clientID
+        $0.clientHost = member.clientHost
         $0.subscribedTopicNames = member.topics.sorted()
         $0.subscribedTopicRegex = member.pattern?.text
         $0.assignment.topicPartitions = member.assigned.sorted.map { topic, partitions in
-          .init { ($0.topicID, $0.topicName, $0.partitions) = (topic, names[topic] ?? "", partitions) }
+          .init {
+            $0.topicID = topic
+            $0.topicName = names[topic] ?? ""
+            $0.partitions = partitions
+          }
         }
         $0.targetAssignment.topicPartitions = (group.targets[member.id] ?? [:]).sorted.map {
           topic, partitions in
-          .init { ($0.topicID, $0.topicName, $0.partitions) = (topic, names[topic] ?? "", partitions) }
+          .init {
+            $0.topicID = topic
+            $0.topicName = names[topic] ?? ""
+            $0.partitions = partitions
+          }
         }
         // A member with the consumer protocol.
         $0.memberType = 1

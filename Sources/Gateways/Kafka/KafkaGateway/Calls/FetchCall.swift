@@ -49,7 +49,8 @@ extension KafkaBroker {
   /// A fetch responds with what it has after this much work, which is counted in bytes that were read.
   private static let fetchWorkMaximum = 128 << 20
   /// The work of looking at a partition, and of opening a reader of it.
-  private static let (lookupWork, readerWork) = (256, 16 << 10)
+  private static let lookupWork = 256
+  private static let readerWork = 16 << 10
 
   /// The response as it is filled.
   private struct FetchedData {
@@ -169,7 +170,8 @@ extension KafkaBroker {
     of partition: Partition, in offsets: Range<LogOffset>, _ limit: Int, _ read: inout FetchedData,
     _ context: CallContext
   ) async throws(LogError) -> (bytes: ByteBuffer, next: LogOffset)? {
-    let (first, end) = (offsets.lowerBound, offsets.upperBound)
+    let first = offsets.lowerBound
+    let end = offsets.upperBound
     // A range may leave out the last batches, which must not make the client wait.
     let least = max(FileParts.bytesMinimum, read.bytesMinimum - read.bytes)
     let most = min(FileParts.bytesMaximum, limit)

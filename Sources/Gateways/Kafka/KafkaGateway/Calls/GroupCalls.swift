@@ -166,7 +166,10 @@ extension KafkaBroker {
           OffsetFetchResponse.Topic {
             $0.name = topic.name
             $0.partitions = topic.partitionIndexes.map { index in
-              OffsetFetchResponse.Topic.Partition { ($0.partition, $0.errorCode) = (index, error) }
+              OffsetFetchResponse.Topic.Partition {
+                $0.partition = index
+                $0.errorCode = error
+              }
             }
           }
         }
@@ -272,14 +275,18 @@ extension KafkaBroker {
     let types = Set(request.typesFilter.map { $0.lowercased() })
     let classic = groups.descriptions().map { group in
       ListGroupsResponse.Group {
-        ($0.groupID, $0.protocolType) = (group.groupID, group.protocolType)
-        ($0.groupState, $0.groupType) = (group.groupState, "classic")
+        $0.groupID = group.groupID
+        $0.protocolType = group.protocolType
+        $0.groupState = group.groupState
+        $0.groupType = "classic"
       }
     }
     let consumer = groups.consumerGroups().map { group in
       ListGroupsResponse.Group {
-        ($0.groupID, $0.protocolType) = (group.id, "consumer")
-        ($0.groupState, $0.groupType) = (group.stateName, "consumer")
+        $0.groupID = group.id
+        $0.protocolType = "consumer"
+        $0.groupState = group.stateName
+        $0.groupType = "consumer"
       }
     }
     return ListGroupsResponse {
@@ -296,7 +303,12 @@ extension KafkaBroker {
       $0.groups = request.groups.map { id in
         let error = refusal(id, context) ?? limit.add(bytes: groups.memberBytes(of: id))
         var group =
-          error.map { error in DescribeGroupsResponse.Group { ($0.groupID, $0.errorCode) = (id, error) } }
+          error.map { error in
+            DescribeGroupsResponse.Group {
+              $0.groupID = id
+              $0.errorCode = error
+            }
+          }
           ?? groups.description(of: id)
         if request.includeAuthorizedOperations {
           group.authorizedOperations = ACLOperation.bits(ofGroup: id, context.rights)

@@ -18,11 +18,17 @@ extension KafkaBroker {
       // Clients use version 2 of the transaction protocol only if it is a finalized feature.
       let name = "transaction.version"
       $0.supportedFeatures = [
-        ApiVersionsResponse.SupportedFeature { ($0.name, $0.minVersion, $0.maxVersion) = (name, 1, 2) }
+        ApiVersionsResponse.SupportedFeature {
+          $0.name = name
+          $0.minVersion = 1
+          $0.maxVersion = 2
+        }
       ]
       $0.finalizedFeatures = [
         ApiVersionsResponse.FinalizedFeature {
-          ($0.name, $0.minVersionLevel, $0.maxVersionLevel) = (name, 2, 2)
+          $0.name = name
+          $0.minVersionLevel = 2
+          $0.maxVersionLevel = 2
         }
       ]
       $0.finalizedFeaturesEpoch = 1
@@ -87,7 +93,9 @@ extension KafkaBroker {
       $0.controllerID = brokers.leader?.id ?? -1
       $0.brokers = brokers.endpoints.map { id, address in
         DescribeClusterResponse.Broker {
-          ($0.brokerID, $0.host, $0.port) = (id, address.host, Int32(address.port))
+          $0.brokerID = id
+          $0.host = address.host
+          $0.port = Int32(address.port)
         }
       }
       if request.includeClusterAuthorizedOperations {

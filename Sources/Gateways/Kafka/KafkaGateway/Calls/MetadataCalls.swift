@@ -13,8 +13,11 @@ private struct Placement {
 
   init(_ brokers: BrokerList) {
     error = brokers.leader == nil ? .leaderNotAvailable : .none
-    (leader, epoch) = (brokers.leader?.id ?? -1, brokers.epoch)
-    (replicas, inSync, offline) = (brokers.replicas, brokers.inSync, brokers.offline)
+    leader = brokers.leader?.id ?? -1
+    epoch = brokers.epoch
+    replicas = brokers.replicas
+    inSync = brokers.inSync
+    offline = brokers.offline
   }
 }
 
@@ -37,7 +40,11 @@ extension KafkaBroker {
     }
     return MetadataResponse {
       $0.brokers = brokers.endpoints.map { id, address in
-        MetadataResponse.Broker { ($0.nodeID, $0.host, $0.port) = (id, address.host, Int32(address.port)) }
+        MetadataResponse.Broker {
+          $0.nodeID = id
+          $0.host = address.host
+          $0.port = Int32(address.port)
+        }
       }
       $0.clusterID = clusterID
       $0.controllerID = placement.leader
@@ -91,7 +98,13 @@ extension KafkaBroker {
   }
 
   private func createTopic(_ name: String, _ context: CallContext) async -> Result<Topic, CallFailure> {
-    do { try await perform(LeaderRequest { ($0.kind, $0.name) = (.createTopic, name) }) } catch {
+    do {
+      try await perform(
+        LeaderRequest {
+          $0.kind = .createTopic
+          $0.name = name
+        })
+    } catch {
       return .failure(error.error == .notController ? CallFailure(.leaderNotAvailable) : error)
     }
     return topic(name, context)
@@ -107,8 +120,11 @@ extension KafkaBroker {
       $0.partitions = topic.partitions.map { partition in
         MetadataResponse.Topic.Partition {
           $0.partition = Int32(partition.id.index)
-          ($0.errorCode, $0.leaderID, $0.leaderEpoch) = (placement.error, placement.leader, placement.epoch)
-          ($0.replicaNodes, $0.isrNodes) = (placement.replicas, placement.inSync)
+          $0.errorCode = placement.error
+          $0.leaderID = placement.leader
+          $0.leaderEpoch = placement.epoch
+          $0.replicaNodes = placement.replicas
+          $0.isrNodes = placement.inSync
           $0.offlineReplicas = placement.offline
         }
       }
@@ -166,8 +182,11 @@ extension KafkaBroker {
       $0.partitions = partitions.map { partition in
         DescribeTopicPartitionsResponse.Topic.Partition {
           $0.partition = Int32(partition.id.index)
-          ($0.errorCode, $0.leaderID, $0.leaderEpoch) = (placement.error, placement.leader, placement.epoch)
-          ($0.replicaNodes, $0.isrNodes) = (placement.replicas, placement.inSync)
+          $0.errorCode = placement.error
+          $0.leaderID = placement.leader
+          $0.leaderEpoch = placement.epoch
+          $0.replicaNodes = placement.replicas
+          $0.isrNodes = placement.inSync
           $0.offlineReplicas = placement.offline
           $0.eligibleLeaderReplicas = []
           $0.lastKnownElr = []

@@ -31,7 +31,8 @@ extension KafkaBroker {
     if denied == nil, context.version >= Self.addingVersion, let id = request.transactionalID {
       denied = await addPartitions(of: request, to: id, context)
     }
-    var (batches, checkedBytes) = ([ProducedBatch](), 0)
+    var batches = [ProducedBatch]()
+    var checkedBytes = 0
     for (topicIndex, topic) in request.topics.enumerated() {
       let found = self.topic(topic.name, id: topic.topicID, context)
       for (partitionIndex, partition) in topic.partitions.enumerated() {
@@ -59,7 +60,8 @@ extension KafkaBroker {
           checkedBytes += partition.records?.count ?? 0
           guard checkedBytes > Self.checkedBytesMaximum else { continue }
           await enqueue(batches, of: request, produce, context)
-          (batches, checkedBytes) = ([], 0)
+          batches = []
+          checkedBytes = 0
         }
       }
     }
@@ -134,10 +136,12 @@ extension KafkaBroker {
   private func enqueue(
     _ batch: ProducedBatch, of request: ProduceRequest, _ produce: PendingProduce, _ context: CallContext
   ) -> Bool {
-    let (partition, position, appendTime) = (batch.partition, batch.position, batch.appendTime)
-    let (loop, header, needsReplicas) = (
-      context.session.loop, batch.admitted.batch.header, request.acks == -1
-    )
+    let partition = batch.partition
+    let position = batch.position
+    let appendTime = batch.appendTime
+    let loop = context.session.loop
+    let header = batch.admitted.batch.header
+    let needsReplicas = request.acks == -1
     let enqueue = {
       partition.enqueue(batch.admitted) { result in
         loop.post { _ in

@@ -220,7 +220,8 @@ struct TimestampLimits {
       settings.kafkaConfigs[name].flatMap { Int64($0) }.flatMap { (0..<Int64.max).contains($0) ? $0 : nil }
     }
     let both = limit(Self.difference)
-    let (behind, ahead) = (limit(Self.before) ?? both, limit(Self.after) ?? both)
+    let behind = limit(Self.before) ?? both
+    let ahead = limit(Self.after) ?? both
     if behind == nil && ahead == nil { return nil }
     let now = max(0, now())
     range = (now - (behind ?? .max))...(now + min(ahead ?? .max, .max - now))

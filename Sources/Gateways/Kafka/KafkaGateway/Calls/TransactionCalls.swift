@@ -15,14 +15,19 @@ extension KafkaBroker {
       let producerID = TransactionCoordinator.newProducerID
       if let account = context.rights.account {
         let assignment = LeaderRequest {
-          ($0.kind, $0.name, $0.producerID) = (.assignProducerID, account, producerID)
+          $0.kind = .assignProducerID
+          $0.name = account
+          $0.producerID = producerID
         }
         // A producer without a transactional ID has no coordinator to look for, and repeats its request after this error.
         do { try await perform(assignment) } catch {
           return InitProducerIdResponse { $0.errorCode = .coordinatorLoadInProgress }
         }
       }
-      return InitProducerIdResponse { ($0.producerID, $0.producerEpoch) = (producerID, 0) }
+      return InitProducerIdResponse {
+        $0.producerID = producerID
+        $0.producerEpoch = 0
+      }
     }
     if let error = refusal(transactionalID: id, context) {
       return InitProducerIdResponse { $0.errorCode = error }
@@ -190,7 +195,8 @@ extension KafkaBroker {
     }
     let now = time.wall.milliseconds
     let names = Set(ProducerTransaction.Status.allCases.map(\.name))
-    let (states, producers) = (Set(request.stateFilters), Set(request.producerIDFilters))
+    let states = Set(request.stateFilters)
+    let producers = Set(request.producerIDFilters)
     return ListTransactionsResponse {
       $0.unknownStateFilters = request.stateFilters.filter { !names.contains($0) }
       $0.transactions = transactions.descriptions().filter { transaction in

@@ -22,7 +22,10 @@ public struct BrokerList: Sendable {
     public var isConnected = true
     public var isInSync = true
 
-    public init(id: Int32, address: HostPort?) { (self.id, self.address) = (id, address) }
+    public init(id: Int32, address: HostPort?) {
+      self.id = id
+      self.address = address
+    }
   }
 
   public var all: [Broker]
@@ -32,7 +35,10 @@ public struct BrokerList: Sendable {
   public var epoch: Int32
 
   public init(_ all: [Broker], own: Int32, leaderID: Int32?, epoch: Int32) {
-    (self.all, self.own, self.leaderID, self.epoch) = (all, own, leaderID, epoch)
+    self.all = all
+    self.own = own
+    self.leaderID = leaderID
+    self.epoch = epoch
   }
 
   /// The list of a node that is not part of a cluster.

@@ -68,7 +68,8 @@ extension KafkaBroker {
     let request = try LeaderRequest(decoding: bytes) ?? LeaderRequest()
     var response = LeaderResponse()
     do throws(CallFailure) { try await performAsLeader(request) } catch {
-      (response.error, response.message) = (error.error, error.message)
+      response.error = error.error
+      response.message = error.message
     }
     return response.encoded(version: 0)
   }

@@ -50,7 +50,8 @@ final class ClientSession: @unchecked Sendable {
     of begin: (_ complete: @escaping @Sendable (Output) -> Void) -> Void
   ) async -> Output? {
     let result = LoopConfined<Output?>(nil)
-    let (loop, activity) = (loop, requests.activity)
+    let loop = loop
+    let activity = requests.activity
     begin { output in
       loop.post { _ in
         result.value = output

@@ -41,7 +41,8 @@ struct FetchSession {
 
   /// - Parameter request: a full one.
   init(id: Int32, _ request: FetchRequest, version: Int16) {
-    (self.id, hasTopicIDs) = (id, Self.hasTopicIDs(version))
+    self.id = id
+    hasTopicIDs = Self.hasTopicIDs(version)
     add(request.topics)
   }
 
@@ -92,7 +93,11 @@ struct FetchSession {
     for key in awake {
       guard let entry = entries[key] else { preconditionFailure("a forgotten partition is not awake") }
       if topics.last?.topicID != key.topicID || topics.last?.name != key.name {
-        topics.append(FetchRequest.Topic { ($0.topicID, $0.name) = (key.topicID, key.name) })
+        topics.append(
+          FetchRequest.Topic {
+            $0.topicID = key.topicID
+            $0.name = key.name
+          })
       }
       topics[topics.count - 1].partitions.append(entry.requested)
     }
@@ -103,7 +108,9 @@ struct FetchSession {
   ///
   /// - Parameter resting: the partitions for whose next records `wake` will be called.
   mutating func reduce(_ response: inout FetchResponse, resting: Set<Key>) {
-    var (keys, unserved, served) = (awake[...], [Key](), [Key]())
+    var keys = awake[...]
+    var unserved = [Key]()
+    var served = [Key]()
     for index in response.topics.indices {
       response.topics[index].partitions = response.topics[index].partitions.filter { result in
         let key = keys.removeFirst()
@@ -149,7 +156,8 @@ struct FetchSessionSlot {
   /// Limit of the memory for the sessions of all connections. Beyond it, clients send full requests.
   static let memoryMaximum = 64 << 20
 
-  private static let (sessionless, initial): (Int32, Int32) = (-1, 0)
+  private static let sessionless: Int32 = -1
+  private static let initial: Int32 = 0
 
   private var session: FetchSession?
   private var lastID: Int32 = 0
@@ -199,5 +207,8 @@ struct FetchSessionSlot {
     return memory?.tryResize(to: session.bytes) == true
   }
 
-  private mutating func end() { (session, memory) = (nil, nil) }
+  private mutating func end() {
+    session = nil
+    memory = nil
+  }
 }

@@ -103,7 +103,8 @@ struct KafkaConnection {
   private func receive(
     _ reader: inout TransportReader, isBetweenRequests: Bool
   ) async throws(NetworkError) -> Bool {
-    let (idle, stall) = (shared.configuration.idleTimeout, shared.configuration.stallTimeout)
+    let idle = shared.configuration.idleTimeout
+    let stall = shared.configuration.stallTimeout
     while true {
       do throws(NetworkError) {
         return try await reader.receive(

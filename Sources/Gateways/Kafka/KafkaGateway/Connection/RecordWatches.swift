@@ -18,7 +18,9 @@ final class RecordWatches {
   private var expiry: MonotonicInstant
 
   init(on loop: EventLoop, requests: RequestQueue) {
-    (self.loop, self.requests, expiry) = (loop, requests, loop.deadline(in: Self.lifetime))
+    self.loop = loop
+    self.requests = requests
+    expiry = loop.deadline(in: Self.lifetime)
   }
 
   deinit { removeAll() }
@@ -45,7 +47,10 @@ final class RecordWatches {
   /// Ends the watches of the partitions that have to be read again, and returns these partitions.
   func takeDue() -> [FetchSession.Key] {
     var keys = fired.withLock { exchange(&$0, with: []) }
-    if loop.now >= expiry { (keys, expiry) = (keys + tickets.keys, loop.deadline(in: Self.lifetime)) }
+    if loop.now >= expiry {
+      keys = keys + tickets.keys
+      expiry = loop.deadline(in: Self.lifetime)
+    }
     remove(keys)
     return keys
   }

@@ -294,7 +294,9 @@ struct ClassicGroup {
     generation = generation == .max ? 1 : generation + 1
     guard let first = joined.min(by: { $0.number < $1.number }) else {
       state = .empty
-      (protocolName, leader, rebalanceDeadline) = (nil, nil, nil)
+      protocolName = nil
+      leader = nil
+      rebalanceDeadline = nil
       actions.stored = metadata
       return
     }

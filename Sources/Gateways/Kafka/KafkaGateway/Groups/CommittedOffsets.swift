@@ -39,7 +39,8 @@ struct CommittedOffsets: Sendable {
         start < offset
       else { return self }
       var entry = self
-      (entry.offset, entry.leaderEpoch) = (start, -1)
+      entry.offset = start
+      entry.leaderEpoch = -1
       return entry
     }
   }

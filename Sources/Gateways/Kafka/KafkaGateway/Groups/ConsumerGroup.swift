@@ -114,7 +114,8 @@ struct ConsumerGroup: Sendable {
     var member = try findMember(request, newID: newID, now: now)
     let isNew = members[member.id] == nil
     let before = member
-    (member.clientID, member.clientHost) = (clientID, clientHost)
+    member.clientID = clientID
+    member.clientHost = clientHost
     try update(&member, request, matchingTopics)
     member.sessionEnd = now.advanced(by: limits.sessionTimeout)
     member.isAway = false
@@ -147,7 +148,8 @@ struct ConsumerGroup: Sendable {
       $0.assignment = ConsumerGroupHeartbeatResponse.Assignment {
         $0.topicPartitions = member.assigned.sorted.map { topic, partitions in
           ConsumerGroupHeartbeatResponse.Assignment.TopicPartition {
-            ($0.topicID, $0.partitions) = (topic, partitions)
+            $0.topicID = topic
+            $0.partitions = partitions
           }
         }
       }
@@ -258,7 +260,8 @@ struct ConsumerGroup: Sendable {
       beginEpoch(lookup)
     }
     return ConsumerGroupHeartbeatResponse {
-      ($0.memberID, $0.memberEpoch) = (member.id, request.memberEpoch)
+      $0.memberID = member.id
+      $0.memberEpoch = request.memberEpoch
     }
   }
 
@@ -317,7 +320,8 @@ struct ConsumerGroup: Sendable {
     if !member.revoking.isEmpty {
       guard let owned, owned.isDisjoint(with: member.revoking) else { return }
       disown(member.revoking, id)
-      (member.revoking, member.revocationEnd) = ([:], nil)
+      member.revoking = [:]
+      member.revocationEnd = nil
     }
     let target = targets[id] ?? [:]
     let surplus = member.assigned.subtracting(target)
@@ -337,7 +341,10 @@ struct ConsumerGroup: Sendable {
     }
     member.assigned.merge(available) { $0.union($1) }
     own(available, id)
-    if member.epoch != epoch { (member.previousEpoch, member.epoch) = (member.epoch, epoch) }
+    if member.epoch != epoch {
+      member.previousEpoch = member.epoch
+      member.epoch = epoch
+    }
     members[id] = member
   }
 

@@ -23,15 +23,25 @@ public struct ConsumerState: Hashable, Sendable {
   public fileprivate(set) var members: Int?
 
   public init(_ stored: ConsumerPosition, lag: Int?) {
-    (name, kind, partition) = (stored.name.text, stored.kind.rawValue, stored.partition)
-    (position, self.lag, committedAt) = (stored.position.value, lag, stored.committedAt)
+    name = stored.name.text
+    kind = stored.kind.rawValue
+    partition = stored.partition
+    position = stored.position.value
+    self.lag = lag
+    committedAt = stored.committedAt
   }
 
-  fileprivate init(group: String) { (name, kind) = (group, Self.groupKind) }
+  fileprivate init(group: String) {
+    name = group
+    kind = Self.groupKind
+  }
 
   fileprivate init(group: String, in partition: PartitionID, _ commit: CommittedOffsets.Entry, lag: Int?) {
     self.init(group: group)
-    (self.partition, position, self.lag, committedAt) = (partition, commit.offset, lag, commit.committedAt)
+    self.partition = partition
+    position = commit.offset
+    self.lag = lag
+    committedAt = commit.committedAt
   }
 }
 
@@ -75,7 +85,8 @@ public enum ConsumerList {
 
   /// The consumers of an open log, and the groups if this node coordinates them. It reads no records.
   public static func inMemory(_ log: EventLog, broker: KafkaBroker?) -> [ConsumerState] {
-    var (offsets, groups) = (CommittedOffsets(), [String: Membership]())
+    var offsets = CommittedOffsets()
+    var groups = [String: Membership]()
     broker?.groups.state.withLock { state in
       offsets = state.offsets
       groups = state.groups.mapValues { ($0.state.rawValue, $0.members.count) }
@@ -143,7 +154,8 @@ public enum ConsumerList {
       }
       if states.isEmpty && groups[group]?.members ?? 0 > 0 { states = [ConsumerState(group: group)] }
       for var state in states {
-        (state.state, state.members) = (groups[group]?.state, groups[group]?.members)
+        state.state = groups[group]?.state
+        state.members = groups[group]?.members
         list.append(state)
       }
     }
@@ -178,9 +190,12 @@ extension KafkaBroker {
   public func setOffsets(_ offsets: [PartitionID: Int64], ofGroup id: String) async throws {
     let commits = try offsets.map { partition, offset in
       var value = OffsetCommitValue()
-      (value.offset, value.leaderEpoch, value.commitTimestamp) = (offset, -1, time.wall.milliseconds)
+      value.offset = offset
+      value.leaderEpoch = -1
+      value.commitTimestamp = time.wall.milliseconds
       let topic = try log.topic(partition.topic)
-      (value.topicID, value.timeline) = (topic.id, Int64(topic.timeline.id.value))
+      value.topicID = topic.id
+      value.timeline = Int64(topic.timeline.id.value)
       return GroupCoordinator.Commit(
         partition: TopicPartition(topic: partition.topic.text, partition: Int32(partition.index)),
         value: value)

@@ -115,7 +115,8 @@ final class GroupCoordinator: Sendable {
   /// - Returns: the time until the next call.
   private func expire() -> Duration {
     let now = time.monotonic
-    var (delay, due) = (Self.idleInterval, [(String, ClassicGroup.Actions)]())
+    var delay = Self.idleInterval
+    var due = [(String, ClassicGroup.Actions)]()
     state.withLock { state in
       for (id, group) in state.groups where group.hasTimer {
         var group = group
@@ -216,7 +217,8 @@ final class GroupCoordinator: Sendable {
   func leave(_ id: String, _ members: [LeaveGroupRequest.Member]) -> [KafkaError] {
     let now = time.monotonic
     return change(id) { (group, _) -> ([KafkaError], ClassicGroup.Actions) in
-      var (errors, all) = ([KafkaError](), ClassicGroup.Actions())
+      var errors = [KafkaError]()
+      var all = ClassicGroup.Actions()
       for member in members {
         let (error, actions) = group.leave(
           memberID: member.memberID, instanceID: member.groupInstanceID, now: now)

@@ -64,7 +64,8 @@ extension ConsumerGroup.Member {
   ) {
     self.init(id: id, instanceID: metadata.instanceID, sessionEnd: sessionEnd)
     rackID = metadata.rackID
-    (clientID, clientHost) = (metadata.clientID, metadata.clientHost)
+    clientID = metadata.clientID
+    clientHost = metadata.clientHost
     topics = Set(metadata.subscribedTopicNames)
     do {
       pattern = try metadata.subscribedTopicRegex.map { text throws(CallFailure) in try TopicPattern(text) }
@@ -74,7 +75,8 @@ extension ConsumerGroup.Member {
     }
     assignor = metadata.serverAssignor.flatMap { PartitionAssignor(rawValue: $0) }
     rebalanceTimeout = .milliseconds(Int64(max(0, metadata.rebalanceTimeoutMs)))
-    (epoch, previousEpoch) = (assignment.memberEpoch, assignment.previousMemberEpoch)
+    epoch = assignment.memberEpoch
+    previousEpoch = assignment.previousMemberEpoch
     assigned = PartitionSets(assignment.assignedPartitions.map { ($0.topicID, $0.partitions) })
     revoking = PartitionSets(assignment.partitionsPendingRevocation.map { ($0.topicID, $0.partitions) })
     if !revoking.isEmpty { revocationEnd = now.advanced(by: rebalanceTimeout) }
@@ -92,8 +94,14 @@ extension GroupStorage {
     }
     for id in changes.members.union(changes.removed).sorted() {
       let member = group.members[id]
-      let metadataKey = ConsumerGroupMemberMetadataKey { ($0.group, $0.memberID) = (group.id, id) }
-      let assignmentKey = ConsumerGroupCurrentMemberAssignmentKey { ($0.group, $0.memberID) = (group.id, id) }
+      let metadataKey = ConsumerGroupMemberMetadataKey {
+        $0.group = group.id
+        $0.memberID = id
+      }
+      let assignmentKey = ConsumerGroupCurrentMemberAssignmentKey {
+        $0.group = group.id
+        $0.memberID = id
+      }
       records.append(
         Record(key: metadataKey.encoded(version: 5), value: member?.metadata.encoded(version: 0)))
       records.append(
@@ -106,8 +114,10 @@ extension GroupStorage {
 extension ConsumerGroup.Member {
   fileprivate var metadata: ConsumerGroupMemberMetadataValue {
     ConsumerGroupMemberMetadataValue {
-      ($0.instanceID, $0.rackID) = (instanceID, rackID)
-      ($0.clientID, $0.clientHost) = (clientID, clientHost)
+      $0.instanceID = instanceID
+      $0.rackID = rackID
+      $0.clientID = clientID
+      $0.clientHost = clientHost
       $0.subscribedTopicNames = topics.sorted()
       $0.subscribedTopicRegex = pattern?.text
       $0.rebalanceTimeoutMs = Int32(clamping: rebalanceTimeout.wholeNanoseconds / 1_000_000)
@@ -117,14 +127,21 @@ extension ConsumerGroup.Member {
 
   fileprivate var assignment: ConsumerGroupCurrentMemberAssignmentValue {
     ConsumerGroupCurrentMemberAssignmentValue {
-      ($0.memberEpoch, $0.previousMemberEpoch) = (epoch, previousEpoch)
+      $0.memberEpoch = epoch
+      $0.previousMemberEpoch = previousEpoch
       // Kafka's numbers for stable members and for those that have to give up partitions.
       $0.state = revoking.isEmpty ? 0 : 1
       $0.assignedPartitions = assigned.sorted.map { topic, partitions in
-        .init { ($0.topicID, $0.partitions) = (topic, partitions) }
+        .init {
+          $0.topicID = topic
+          $0.partitions = partitions
+        }
       }
       $0.partitionsPendingRevocation = revoking.sorted.map { topic, partitions in
-        .init { ($0.topicID, $0.partitions) = (topic, partitions) }
+        .init {
+          $0.topicID = topic
+          $0.partitions = partitions
+        }
       }
     }
   }

@@ -21,7 +21,8 @@ final class TopicPattern: Sendable {
     if let construct = Self.unsupportedConstruct(in: text) {
       throw CallFailure(.invalidRegularExpression, "RE2 has no \(construct): \(text)")
     }
-    var (number, position): (Int32, Int) = (0, 0)
+    var number: Int32 = 0
+    var position: Int = 0
     let pattern = Array(text.utf8)
     let options =
       PCRE2_UTF | PCRE2_ANCHORED | PCRE2_ENDANCHORED | PCRE2_DOLLAR_ENDONLY | PCRE2_NEVER_BACKSLASH_C

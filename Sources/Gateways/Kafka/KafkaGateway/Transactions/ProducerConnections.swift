@@ -23,7 +23,10 @@ struct ProducerConnections: Sendable {
 
     mutating func admit(_ call: Call, on connection: ID) -> Bool {
       if !admitsAny && connection != current {
-        if connection != candidate { (candidate, refused) = (connection, []) }
+        if connection != candidate {
+          candidate = connection
+          refused = []
+        }
         if refused.insert(call).inserted { return false }
       }
       self = Route(current: connection)
@@ -32,13 +35,17 @@ struct ProducerConnections: Sendable {
   }
 
   /// Clients send offsets to the coordinator of the group, for which some have another connection.
-  private var (control, offsets) = (Route(), Route())
+  private var control = Route()
+  private var offsets = Route()
   private var awaitsOffsets = false
 
   /// For a producer that an earlier process has initialized.
   init() {}
 
-  init(initializedOn connection: ID) { (control.current, offsets.admitsAny) = (connection, true) }
+  init(initializedOn connection: ID) {
+    control.current = connection
+    offsets.admitsAny = true
+  }
 
   /// Returns false if AddPartitionsToTxn or AddOffsetsToTxn may be late.
   mutating func admitAddition(on connection: ID, ofOffsets: Bool) -> Bool {

@@ -132,7 +132,8 @@ struct ProducerTransaction: Sendable {
 
   /// Raises the epoch for the markers of a transaction, so that all later requests of that transaction are refused.
   mutating func raiseEpoch(newProducerID: Int64) {
-    (previousProducerID, epoch) = (producerID, min(epoch, Self.epochMaximum) + 1)
+    previousProducerID = producerID
+    epoch = min(epoch, Self.epochMaximum) + 1
     if epoch > Self.epochMaximum { nextProducerID = newProducerID }
   }
 
@@ -156,7 +157,10 @@ struct ProducerTransaction: Sendable {
   /// Records that all partitions have their markers.
   mutating func complete(now: Int64) {
     status = status == .prepareCommit ? .completeCommit : .completeAbort
-    if let next = nextProducerID.take() { (producerID, epoch) = (next, 0) }
+    if let next = nextProducerID.take() {
+      producerID = next
+      epoch = 0
+    }
     partitions = []
     updatedAt = now
   }
@@ -178,7 +182,8 @@ struct ProducerTransaction: Sendable {
   var stored: TransactionLogValue {
     TransactionLogValue {
       $0.producerID = producerID
-      ($0.previousProducerID, $0.nextProducerID) = (previousProducerID, nextProducerID)
+      $0.previousProducerID = previousProducerID
+      $0.nextProducerID = nextProducerID
       $0.producerEpoch = epoch
       $0.timeoutMs = timeoutMs
       $0.status = status.rawValue
@@ -206,7 +211,8 @@ struct ProducerTransaction: Sendable {
     self.id = id
     self.status = status
     producerID = stored.producerID
-    (previousProducerID, nextProducerID) = (stored.previousProducerID, stored.nextProducerID)
+    previousProducerID = stored.previousProducerID
+    nextProducerID = stored.nextProducerID
     epoch = stored.producerEpoch
     timeoutMs = stored.timeoutMs
     updatedAt = stored.lastUpdateTimestamp

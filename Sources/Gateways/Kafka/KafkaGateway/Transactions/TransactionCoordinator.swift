@@ -64,7 +64,8 @@ final class TransactionCoordinator: Sendable {
     self.owners = owners
     self.time = time
     self.logger = logger
-    (loop, pool) = (group.next(), group.pool)
+    loop = group.next()
+    pool = group.pool
     topic = CoordinatorTopic(Self.topicName, in: log)
   }
 
@@ -482,7 +483,8 @@ final class TransactionCoordinator: Sendable {
 
   /// True if a repair has dropped records of a partition after an offset, and none has dropped a state.
   private func hasLostOnlyMarker(in partition: Partition, after offset: Int64) async -> Bool {
-    let (records, states) = (partition.directory, topic.partitions[0].directory)
+    let records = partition.directory
+    let states = topic.partitions[0].directory
     do throws(LogError) {
       return try await pool.perform { () throws(LogError) in
         do throws(FileError) {

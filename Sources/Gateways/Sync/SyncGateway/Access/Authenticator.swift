@@ -72,8 +72,10 @@ public struct AccessPolicy: Sendable {
   ) throws(AccessTokenError) -> Identity {
     _ = try issuer(of: token)
     // These come first, because a claim of the wrong type makes a token invalid even if it has also expired.
-    let (client, scope) = (try token.text(of: "client_id"), try token.text(of: "scope"))
-    let (did, mailbox) = (try token.text(of: "did"), try token.text(of: "mailbox_id"))
+    let client = try token.text(of: "client_id")
+    let scope = try token.text(of: "scope")
+    let did = try token.text(of: "did")
+    let mailbox = try token.text(of: "mailbox_id")
     let space = try token.text(of: "personal_space_id")
     let verified = try tokens.verify(token, key: key, now: now)
     if client.isEmpty { throw .invalid }

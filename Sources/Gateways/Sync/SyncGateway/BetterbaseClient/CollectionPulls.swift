@@ -53,8 +53,12 @@ struct CollectionPulls {
       if round.pulls > 0 { pullsOfFormerRound = round.pulls }
       round = Round()
     }
-    if announcedAt != nil { (needsRound, announcedAt) = (false, nil) }
-    (cursorsOfRunningPull, lastPullEnd) = ([:], .never)
+    if announcedAt != nil {
+      needsRound = false
+      announcedAt = nil
+    }
+    cursorsOfRunningPull = [:]
+    lastPullEnd = .never
   }
 
   mutating func sends(_ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor) {
@@ -66,7 +70,8 @@ struct CollectionPulls {
     let differs = round.pulls > 0 && round.cursors != cursorsOfRunningPull
     if hasFailed || differs || bytes > Self.smallPullBytes { needsRound = true }
     round.pulls += 1
-    (round.cursors, lastPullEnd) = (cursorsOfRunningPull, now)
+    round.cursors = cursorsOfRunningPull
+    lastPullEnd = now
   }
 
   mutating func deliveryOfChange(at now: MonotonicInstant) -> Delivery {

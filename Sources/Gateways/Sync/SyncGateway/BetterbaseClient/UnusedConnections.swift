@@ -160,7 +160,8 @@ extension ClientWorkarounds {
 
   /// Closes the connections of a mailbox that their clients no longer use, if it has suspiciously many.
   private func closeUnusedConnections(of mailbox: String) {
-    let (hub, count) = (connection.hub, UnusedConnections.normalCount)
+    let hub = connection.hub
+    let count = UnusedConnections.normalCount
     guard hub.mailboxes.withLock({ $0.beginExamination(of: mailbox, above: count) }) else { return }
     loop.spawn { [loop] in
       do throws(CancellationError) {

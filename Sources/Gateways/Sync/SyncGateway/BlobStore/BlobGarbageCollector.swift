@@ -17,7 +17,9 @@ public struct BlobGarbageCollector: Sendable {
   public let deletions = Hold()
 
   public init(of spaces: DomainService<SyncDomain>, in files: any BlobStore, logger: Logger) {
-    (self.spaces, self.files, self.logger) = (spaces, files, logger)
+    self.spaces = spaces
+    self.files = files
+    self.logger = logger
   }
 
   /// Age in nanoseconds at which a content without a file is an orphan. A younger one may belong to an upload
@@ -30,7 +32,8 @@ public struct BlobGarbageCollector: Sendable {
   @discardableResult
   public func findOrphans(at now: Timestamp) async -> Int {
     let moment = Timestamp(nanoseconds: now.nanoseconds - Self.orphanAge)
-    var (next, count): (String?, Int) = (nil, 0)
+    var next: String? = nil
+    var count: Int = 0
     do {
       repeat {
         let page = try await files.list(storedBefore: moment, from: next)
@@ -52,7 +55,8 @@ public struct BlobGarbageCollector: Sendable {
   @discardableResult
   public func run(at now: Timestamp) async -> Int {
     let moment = now.milliseconds - PendingPurge.delayAfterClaim
-    var (last, count): (PendingPurge?, Int) = (nil, 0)
+    var last: PendingPurge? = nil
+    var count: Int = 0
     while !Task.isCancelled {
       let previous = last
       do {

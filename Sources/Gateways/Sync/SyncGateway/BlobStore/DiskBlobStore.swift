@@ -136,7 +136,8 @@ extension DiskBlobStore {
     }
 
     private mutating func flush() async throws(BlobError) {
-      let (bytes, offset) = (buffer, written)
+      let bytes = buffer
+      let offset = written
       buffer = ByteBuffer()
       written += bytes.count
       try await DiskBlobStore.wrapErrors { () async throws(FileError) in
@@ -146,7 +147,10 @@ extension DiskBlobStore {
 
     mutating func finish() async throws(BlobError) -> Bool {
       try await flush()
-      let (file, temporary, target, isNew) = (file.file, temporary, target, isNew)
+      let file = file.file
+      let temporary = temporary
+      let target = target
+      let isNew = isNew
       return try await DiskBlobStore.wrapErrors { () async throws(FileError) in
         try await files.perform(.link, target) { files throws(FileError) in
           try file.sync()

@@ -40,7 +40,11 @@ struct PullCursor: Sendable {
     _ space: SpaceID, since: SpaceCursor, repeating repetition: MissedChanges.Repetition? = nil,
     in spaces: DomainService<SyncDomain>, on loop: EventLoop, frames: RecordFrames
   ) {
-    (self.space, self.since, self.spaces, self.loop, self.frames) = (space, since, spaces, loop, frames)
+    self.space = space
+    self.since = since
+    self.spaces = spaces
+    self.loop = loop
+    self.frames = frames
     self.repetition = repetition ?? MissedChanges.Repetition(since: since)
   }
 

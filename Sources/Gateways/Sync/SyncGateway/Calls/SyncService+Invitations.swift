@@ -28,7 +28,9 @@ extension SyncService {
     let mailbox = try Self.mailbox(of: connection)
     var last: UUID?
     if let after = call.after, !after.isEmpty { last = try Self.id(after) }
-    let (limit, now, previous) = (SyncLimits.invitations(asked: call.limit), Self.now(connection), last)
+    let limit = SyncLimits.invitations(asked: call.limit)
+    let now = Self.now(connection)
+    let previous = last
     let found = try await view { view throws(DatabaseError) in
       try await view.invitations(in: mailbox, after: previous, limit: limit, at: now)
     }
@@ -47,7 +49,9 @@ extension SyncService {
   func getInvitation(
     _ call: GetInvitationCall, _ connection: SyncConnection
   ) async throws(RPCError) -> Invitation {
-    let (mailbox, id, now) = (try Self.mailbox(of: connection), try Self.id(call.id), Self.now(connection))
+    let mailbox = try Self.mailbox(of: connection)
+    let id = try Self.id(call.id)
+    let now = Self.now(connection)
     let found = try await view { view throws(DatabaseError) in
       try await view.invitation(id, in: mailbox, at: now)
     }
@@ -58,7 +62,8 @@ extension SyncService {
   func deleteInvitation(
     _ call: DeleteInvitationCall, _ connection: SyncConnection
   ) async throws(RPCError) -> EmptyResult {
-    let (mailbox, id) = (try Self.mailbox(of: connection), try Self.id(call.id))
+    let mailbox = try Self.mailbox(of: connection)
+    let id = try Self.id(call.id)
     _ = try await submit(.deleteInvitation(id, mailbox: mailbox)) { refusal in
       if case .noInvitation = refusal { Self.notFound } else { nil }
     }
@@ -91,7 +96,8 @@ extension Invitation {
   /// The times are in milliseconds since 1970.
   fileprivate init(_ id: UUID, _ payload: String, created: Int64, expires: Int64) {
     self.init()
-    (self.id, self.payload) = (id.text(), payload)
+    self.id = id.text()
+    self.payload = payload
     self.created = "\(Timestamp(nanoseconds: created * 1_000_000))"
     self.expires = "\(Timestamp(nanoseconds: expires * 1_000_000))"
   }

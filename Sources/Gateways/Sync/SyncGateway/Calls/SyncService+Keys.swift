@@ -14,7 +14,9 @@ extension SyncService {
       .behindRecord($0)
     } make: { key in
       var listed = RecordKey()
-      (listed.id, listed.dek, listed.cursor) = (key.id.text(), key.key, key.cursor)
+      listed.id = key.id.text()
+      listed.dek = key.key
+      listed.cursor = key.cursor
       return listed
     }
   }
@@ -28,7 +30,9 @@ extension SyncService {
       .behindFile($0)
     } make: { key in
       var listed = FileKey()
-      (listed.id, listed.dek, listed.cursor) = (key.id.text(), key.key, key.cursor)
+      listed.id = key.id.text()
+      listed.dek = key.key
+      listed.cursor = key.cursor
       return listed
     }
   }
@@ -47,7 +51,8 @@ extension SyncService {
     try Self.check(scope, of: connection)
     _ = try await open(space, toRead: call.ucan, for: connection)
     var position = EntryPosition.after(call.since ?? 0)
-    var (repeated, bytes): ([Key], Int) = ([], 0)
+    var repeated: [Key] = []
+    var bytes: Int = 0
     while true {
       let from = position
       let keys = try await view { view throws(DatabaseError) in try await page(view, space, from) }

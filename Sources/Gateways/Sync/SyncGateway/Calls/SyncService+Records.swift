@@ -202,7 +202,9 @@ extension SyncService {
         throw RPCError(.internal, "the space cannot be read at the moment")
       case .began(let state):
         var begin = PullBegin()
-        (begin.space, begin.previous, begin.cursor) = (name, since, state.cursor)
+        begin.space = name
+        begin.previous = since
+        begin.cursor = state.cursor
         begin.keyGeneration = Int32(clamping: state.keyGeneration)
         if let epoch = state.rewrapEpoch, completesRewrap(state) {
           begin.rewrapEpoch = Int32(clamping: epoch)
@@ -210,7 +212,9 @@ extension SyncService {
         connection.workarounds.pullSends(space, since: since, upTo: state.cursor)
         try await chunks.send(begin)
         var end = PullCommit()
-        (end.space, end.previous, end.cursor) = (name, since, state.cursor)
+        end.space = name
+        end.previous = since
+        end.cursor = state.cursor
         commit = end
       case .entries(let entries):
         chunks.heldBytes = entries.reduce(0) { $0 + $1.contentBytes }
@@ -230,16 +234,22 @@ extension ChunkWriter {
     switch entry {
     case .record(let record):
       var chunk = PulledRecord()
-      (chunk.space, chunk.record) = (space, SyncRecord(record))
+      chunk.space = space
+      chunk.record = SyncRecord(record)
       try await send(chunk)
     case .member(let member):
       var chunk = PulledMembership()
-      (chunk.space, chunk.cursor, chunk.entries) = (space, member.cursor, [MembershipEntry(member)])
+      chunk.space = space
+      chunk.cursor = member.cursor
+      chunk.entries = [MembershipEntry(member)]
       try await send(chunk)
     case .file(let file):
       var chunk = PulledFile()
-      (chunk.space, chunk.id, chunk.recordID) = (space, file.id.text(), file.record.text())
-      (chunk.cursor, chunk.dek) = (file.cursor, file.key ?? ByteBuffer())
+      chunk.space = space
+      chunk.id = file.id.text()
+      chunk.recordID = file.record.text()
+      chunk.cursor = file.cursor
+      chunk.dek = file.key ?? ByteBuffer()
       chunk.size = file.size == 0 ? nil : Int64(file.size)
       chunk.isDeleted = file.isDeleted ? true : nil
       try await send(chunk)
@@ -260,7 +270,10 @@ extension SpaceEntry {
 extension SyncRecord {
   init(_ record: StoredRecord) {
     self.init()
-    (id, blob, cursor, dek) = (record.id.text(), record.content, record.cursor, record.key)
+    id = record.id.text()
+    blob = record.content
+    cursor = record.cursor
+    dek = record.key
     isDeleted = record.isDeleted
   }
 }
@@ -269,6 +282,8 @@ extension MembershipEntry {
   init(_ member: StoredMember) {
     self.init()
     sequence = Int32(clamping: member.sequence)
-    (previousHash, entryHash, payload) = (member.previousHash, member.entryHash, member.payload)
+    previousHash = member.previousHash
+    entryHash = member.entryHash
+    payload = member.payload
   }
 }

@@ -15,7 +15,8 @@ extension SyncService {
       if case .spaceExists = refusal { RPCError(.conflict, "space already exists") } else { nil }
     }
     var result = CreateSpaceCall.Result()
-    (result.id, result.keyGeneration) = ("\(id)", reply.keyGeneration)
+    result.id = "\(id)"
+    result.keyGeneration = reply.keyGeneration
     return result
   }
 
@@ -84,7 +85,8 @@ extension SyncService {
       }
     }
     var result = AppendMemberCall.Result()
-    (result.sequence, result.metadataVersion) = (reply.sequence, reply.sequence)
+    result.sequence = reply.sequence
+    result.metadataVersion = reply.sequence
     return result
   }
 

@@ -70,7 +70,8 @@ extension SyncService {
   private func authorize(
     _ entry: SubscribeCall.Space, _ connection: SyncConnection
   ) async throws(RPCError) -> AuthorizedSpace {
-    let (id, credentials) = (try SpaceID(parameter: entry.id), self.credentials(connection, entry.ucan))
+    let id = try SpaceID(parameter: entry.id)
+    let credentials = self.credentials(connection, entry.ucan)
     var space = AuthorizedSpace(id: id, entry: entry, tokens: authorizer.tokens(of: credentials, for: id))
     do throws(AuthorizationError) {
       _ = try await authorizer.open(id, toRead: credentials)
@@ -86,7 +87,8 @@ extension SyncService {
     of authorized: [AuthorizedSpace]
   ) async throws(RPCError) -> (states: [SpaceID: SubscribeResult.Space], errors: [SpaceID: ErrorCode]) {
     let local = authorized.filter { $0.server == nil }
-    var (states, errors): ([SpaceID: SubscribeResult.Space], [SpaceID: ErrorCode]) = ([:], [:])
+    var states: [SpaceID: SubscribeResult.Space] = [:]
+    var errors: [SpaceID: ErrorCode] = [:]
     if !local.isEmpty {
       let found = try await view { view throws(DatabaseError) in
         var found = try await view.states(of: local.map(\.id))
@@ -101,7 +103,9 @@ extension SyncService {
       guard let server else { continue }
       let entries = spaces.map { space in
         SubscribeCall.Space {
-          ($0.id, $0.since, $0.ucan) = ("\(space.id)", space.entry.since, space.entry.ucan)
+          $0.id = "\(space.id)"
+          $0.since = space.entry.since
+          $0.ucan = space.entry.ucan
         }
       }
       let response = await subscribe(to: entries, at: server)
@@ -131,7 +135,8 @@ extension SyncQueries {
 extension SubscribeResult.Refusal {
   init(_ space: String, _ error: ErrorCode) {
     self.init()
-    (self.space, self.error) = (space, error)
+    self.space = space
+    self.error = error
   }
 }
 
@@ -139,7 +144,8 @@ extension SubscribeResult.Space {
   /// - Parameter name: the space's id as the caller wrote it.
   init(_ name: String, _ state: StoredSpace) {
     self.init()
-    (id, cursor) = (name, state.cursor)
+    id = name
+    cursor = state.cursor
     keyGeneration = Int32(clamping: state.keyGeneration)
     rewrapEpoch = state.rewrapEpoch.map { Int32(clamping: $0) }
   }

@@ -22,7 +22,9 @@ public final class FederationSigner: Sendable {
     of spaces: DomainService<SyncDomain>, time: any TimeSource,
     under keyEncryptionKey: @escaping @Sendable () async throws -> KeyEncryptionKey?
   ) {
-    (self.spaces, self.keyEncryptionKey, self.time) = (spaces, keyEncryptionKey, time)
+    self.spaces = spaces
+    self.keyEncryptionKey = keyEncryptionKey
+    self.time = time
   }
 
   public func sign(_ request: SignedRequest) async throws(PeerError) -> HTTPSignature {
@@ -94,7 +96,8 @@ public struct KeyEncryptionKey: Sendable {
 
   /// Encrypts a signing key.
   public func seal(_ signing: Ed25519.PrivateKey, named id: PeerKeyID) throws(CryptoError) -> ByteBuffer {
-    let (nonce, name) = (AEADNonce.random(), ByteBuffer(id.text))
+    let nonce = AEADNonce.random()
+    let name = ByteBuffer(id.text)
     let sealed = try signing.seed.withBytes { seed throws(CryptoError) in
       try keys[0].seal(seed, nonce: nonce, associatedData: name.readable)
     }
@@ -107,11 +110,11 @@ public struct KeyEncryptionKey: Sendable {
   /// Decrypts a signing key.
   public func open(_ ciphertext: ByteBuffer, named id: PeerKeyID) throws(CryptoError) -> Ed25519.PrivateKey {
     guard ciphertext.count > AEADNonce.byteCount else { throw .authenticationFailed }
-    let (nonceBytes, encryptedSeed) = (
-      ciphertext.slice(from: 0, count: AEADNonce.byteCount),
-      ciphertext.slice(from: AEADNonce.byteCount, count: ciphertext.count - AEADNonce.byteCount)
-    )
-    let (nonce, name) = (try AEADNonce(nonceBytes.readable), ByteBuffer(id.text))
+    let nonceBytes = ciphertext.slice(from: 0, count: AEADNonce.byteCount)
+    let encryptedSeed = ciphertext.slice(
+      from: AEADNonce.byteCount, count: ciphertext.count - AEADNonce.byteCount)
+    let nonce = try AEADNonce(nonceBytes.readable)
+    let name = ByteBuffer(id.text)
     for key in keys {
       guard let seed = try? key.open(encryptedSeed.readable, nonce: nonce, associatedData: name.readable)
       else { continue }

@@ -26,7 +26,9 @@ public struct FederationPolicy: Sendable {
   ) {
     trust = TrustedPeers(keys: keys, domains: trusted.map(\.domain))
     addresses = Dictionary(trusted.map { ($0.domain, $0) }) { first, _ in first }
-    (self.tokens, self.quota, self.homes) = (tokens, quota, homes)
+    self.tokens = tokens
+    self.quota = quota
+    self.homes = homes
   }
 
   /// True when other servers may connect.

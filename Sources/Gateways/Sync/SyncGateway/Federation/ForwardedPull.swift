@@ -28,7 +28,10 @@ final class ForwardedPull: @unchecked Sendable {
   private(set) var failure: RPCError?
 
   init(of space: SpaceID, _ entry: PullCall.Space, call id: String, on connection: SyncConnection) {
-    (self.space, self.entry, callID, workarounds) = (space, entry, id, connection.workarounds)
+    self.space = space
+    self.entry = entry
+    callID = id
+    workarounds = connection.workarounds
     memory = MemoryBudget.Reservation(connection.hub.sendBudget, user: connection.responseMemory?.user)
     changed = AsyncCondition(connection.loop)
   }
@@ -99,7 +102,10 @@ final class ForwardedPull: @unchecked Sendable {
   }
 
   private func takeFrame() -> ByteBuffer? {
-    if leaving.isEmpty { (leaving, arriving) = (arriving.reversed(), []) }
+    if leaving.isEmpty {
+      leaving = arriving.reversed()
+      arriving = []
+    }
     guard let frame = leaving.popLast() else { return nil }
     bytes -= Self.size(of: frame)
     memory.resize(to: bytes)
@@ -109,7 +115,9 @@ final class ForwardedPull: @unchecked Sendable {
   /// Frees the memory at once, since the client may never read again.
   private func fail(_ error: RPCError) {
     failure = error
-    (arriving, leaving, bytes) = ([], [], 0)
+    arriving = []
+    leaving = []
+    bytes = 0
     memory.resize(to: 0)
   }
 

@@ -58,8 +58,11 @@ public final class HomeServer: @unchecked Sendable {
     on loop: EventLoop,
     calls: MetricFamily<Counter>, logger: Logger
   ) {
-    (self.address, self.hub, self.loop) = (address, hub, loop)
-    (self.calls, self.logger) = (calls, logger)
+    self.address = address
+    self.hub = hub
+    self.loop = loop
+    self.calls = calls
+    self.logger = logger
     live = PeerClient(to: address, configuration, on: loop)
     pulls = PeerClient(to: address, configuration, on: loop)
     live.events.onNotification = { [weak self] in self?.handleNotification($0) }
@@ -215,7 +218,14 @@ public final class HomeServer: @unchecked Sendable {
     let connection = disconnections
     var state: SubscribeResult.Space?
     for ucan in known.ucans ?? [] {
-      let call = SubscribeCall { $0.spaces = [SubscribeCall.Space { ($0.id, $0.ucan) = ("\(space)", ucan) }] }
+      let call = SubscribeCall {
+        $0.spaces = [
+          SubscribeCall.Space {
+            $0.id = "\(space)"
+            $0.ucan = ucan
+          }
+        ]
+      }
       state = try await send(call, over: live).spaces.first
       if state == nil { break }
     }
@@ -228,7 +238,8 @@ public final class HomeServer: @unchecked Sendable {
     guard latest > current.cursor else { return }
     subscriptions[space]?.cursor = latest
     var missed = RecordsNotification(missedIn: space, upTo: latest)
-    (missed.keyGeneration, missed.rewrapEpoch) = (state.keyGeneration, state.rewrapEpoch)
+    missed.keyGeneration = state.keyGeneration
+    missed.rewrapEpoch = state.rewrapEpoch
     hub.broadcast(missed, in: space)
   }
 

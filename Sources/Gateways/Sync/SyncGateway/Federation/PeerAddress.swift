@@ -50,7 +50,8 @@ public struct PeerAddress: Hashable, Sendable {
   /// Splits an authority into the host, in lower case and without brackets, and the port; nil when it is
   /// invalid.
   private static func split(_ authority: Substring) -> (host: String, port: UInt16?)? {
-    var (host, port) = (authority, Substring?.none)
+    var host = authority
+    var port = Substring?.none
     if authority.first == "[" {
       guard let end = authority.firstIndex(of: "]") else { return nil }
       host = authority[authority.index(after: authority.startIndex)..<end]
@@ -60,7 +61,8 @@ public struct PeerAddress: Hashable, Sendable {
         port = remaining.dropFirst()
       }
     } else if let colon = authority.firstIndex(of: ":"), colon == authority.lastIndex(of: ":") {
-      (host, port) = (authority[..<colon], authority[authority.index(after: colon)...])
+      host = authority[..<colon]
+      port = authority[authority.index(after: colon)...]
     }
     while host.last == "." { host = host.dropLast() }
     guard !host.isEmpty, host.first != ".", host.utf8.allSatisfy(isHostByte) else { return nil }

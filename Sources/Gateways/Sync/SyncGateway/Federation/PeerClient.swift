@@ -53,7 +53,9 @@ final class PeerClient: @unchecked Sendable {
   private var calls: [String: Call] = [:]
 
   init(to address: PeerAddress, _ configuration: PeerClientConfiguration, on loop: EventLoop) {
-    (self.address, self.configuration, self.loop) = (address, configuration, loop)
+    self.address = address
+    self.configuration = configuration
+    self.loop = loop
   }
 
   // MARK: Calls

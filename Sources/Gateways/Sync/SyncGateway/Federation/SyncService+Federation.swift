@@ -262,8 +262,14 @@ extension SyncService {
     if let actor = actor(connection, actionsPerHour: SyncLimits.invitationsPerHourMaximum) {
       _ = try await submit(.countInvitation(by: actor)) { _ in nil }
     }
-    let forwarded = ForwardInvitationCall { ($0.mailbox, $0.payload) = (call.mailbox, call.payload) }
+    let forwarded = ForwardInvitationCall {
+      $0.mailbox = call.mailbox
+      $0.payload = call.payload
+    }
     do { try await server.invite(forwarded) } catch { throw rpcError(for: error, name) }
-    return Invitation { ($0.id, $0.payload) = (Invitation.forwardedID, call.payload) }
+    return Invitation {
+      $0.id = Invitation.forwardedID
+      $0.payload = call.payload
+    }
   }
 }

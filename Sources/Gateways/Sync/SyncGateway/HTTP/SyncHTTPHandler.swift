@@ -220,7 +220,8 @@ extension SyncHTTPHandler {
 
   private func status(of peer: PeerDomain, at now: Int64) async throws(HTTPError) -> ByteBuffer {
     // Connecting servers are identified by their host, without a port.
-    let (host, current) = (peer.host, service.hub.usage(of: peer.host))
+    let host = peer.host
+    let current = service.hub.usage(of: peer.host)
     let hourly = try await read { view throws(DatabaseError) in
       try await view.usage(of: host.name, at: now)?.usage ?? PeerUsage(of: host.name)
     }
@@ -578,6 +579,7 @@ struct FileReference {
     let parts = path.split(separator: "/", omittingEmptySubsequences: false)
     guard parts.count == 7, parts[0].isEmpty, parts[1...3] == ["api", "v1", "spaces"], parts[5] == "files"
     else { return nil }
-    (space, file) = (String(parts[4]), String(parts[6]))
+    space = String(parts[4])
+    file = String(parts[6])
   }
 }

@@ -100,8 +100,10 @@ public struct BetterbaseDatabase {
       FROM files WHERE space_id = encode($1, 'hex')::uuid AND id > encode($2, 'hex')::uuid ORDER BY id LIMIT 1000
       """, space.uuid, last ?? .zero
     ) { row throws(DatabaseError) in
-      let (id, record): (UUID, UUID) = (try row.take(), try row.take())
-      let (cursor, size): (SpaceCursor, Int) = (SpaceCursor(try row.take()), try row.take())
+      let id: UUID = try row.take()
+      let record: UUID = try row.take()
+      let cursor: SpaceCursor = SpaceCursor(try row.take())
+      let size: Int = try row.take()
       return StoredFile(id, of: record, at: cursor, size: size, key: try Self.key(&row, of: "file \(id)"))
     }
   }

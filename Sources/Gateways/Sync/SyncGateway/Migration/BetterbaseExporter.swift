@@ -21,9 +21,10 @@ public struct BetterbaseExporter {
     under keyEncryptionKey: KeyEncryptionKey?,
     _ report: @escaping @Sendable (MigrationCounters) -> Void
   ) {
-    (self.spaces, self.target, self.keyEncryptionKey, self.report) = (
-      spaces, target, keyEncryptionKey, report
-    )
+    self.spaces = spaces
+    self.target = target
+    self.keyEncryptionKey = keyEncryptionKey
+    self.report = report
   }
 
   /// A space whose import was interrupted. The import has to be completed before an export.

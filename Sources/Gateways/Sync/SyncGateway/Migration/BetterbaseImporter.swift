@@ -24,14 +24,16 @@ public struct BetterbaseImporter {
     under keyEncryptionKey: KeyEncryptionKey,
     _ report: @escaping @Sendable (MigrationCounters) -> Void
   ) {
-    (self.source, self.spaces, self.keyEncryptionKey, self.report) = (
-      source, spaces, keyEncryptionKey, report
-    )
+    self.source = source
+    self.spaces = spaces
+    self.keyEncryptionKey = keyEncryptionKey
+    self.report = report
   }
 
   /// - Returns: the imported items, and the number of spaces that were complete before.
   public mutating func run() async throws -> (imported: MigrationCounters, skipped: Int) {
-    var (last, skipped): (SpaceID?, Int) = (nil, 0)
+    var last: SpaceID? = nil
+    var skipped: Int = 0
     while true {
       let page = try await source.spaces(after: last)
       guard let end = page.last else { break }

@@ -74,17 +74,20 @@ public struct ChangeNotifier: Sendable {
     case .memberAppended(let event):
       guard let space = SpaceID(bytes: event.spaceID) else { return }
       var notification = MembershipNotification()
-      (notification.space, notification.cursor) = ("\(space)", SpaceCursor(event.cursor))
+      notification.space = "\(space)"
+      notification.cursor = SpaceCursor(event.cursor)
       var entry = MembershipEntry()
       entry.sequence = event.sequence
       entry.previousHash = event.previousHash.isEmpty ? nil : event.previousHash
-      (entry.entryHash, entry.payload) = (event.entryHash, event.payload)
+      entry.entryHash = event.entryHash
+      entry.payload = event.payload
       notification.entries = [entry]
       hub.broadcast(notification, in: space, except: UUID(bytes: event.connectionID.readable))
     case .fileRecorded(let event):
       guard let space = SpaceID(bytes: event.spaceID) else { return }
       var file = FilesNotification.File(event.fileID, of: event.recordID)
-      (file.size, file.dek) = (event.size == 0 ? nil : Int64(clamping: event.size), event.wrappedKey)
+      file.size = event.size == 0 ? nil : Int64(clamping: event.size)
+      file.dek = event.wrappedKey
       hub.broadcast(FilesNotification(space, SpaceCursor(event.cursor), [file]), in: space)
     case .tokenRevoked(let event):
       guard let space = SpaceID(bytes: event.spaceID) else { return }
@@ -104,7 +107,8 @@ public struct ChangeNotifier: Sendable {
     // Every node of a cluster sees every push, and most have no subscriber of its space.
     guard let space = SpaceID(bytes: event.spaceID), hub.hasSubscribers(of: space) else { return }
     var notification = RecordsNotification()
-    (notification.space, notification.cursor) = ("\(space)", SpaceCursor(event.cursor))
+    notification.space = "\(space)"
+    notification.cursor = SpaceCursor(event.cursor)
     notification.previous = SpaceCursor(event.cursor - 1)
     notification.keyGeneration = event.keyGeneration
     notification.rewrapEpoch = event.rewrapEpoch == 0 ? nil : event.rewrapEpoch
@@ -139,7 +143,9 @@ extension SpaceID {
 extension FilesNotification {
   fileprivate init(_ space: SpaceID, _ cursor: SpaceCursor, _ files: [File]) {
     self.init()
-    (self.space, self.cursor, self.files) = ("\(space)", cursor, files)
+    self.space = "\(space)"
+    self.cursor = cursor
+    self.files = files
   }
 }
 

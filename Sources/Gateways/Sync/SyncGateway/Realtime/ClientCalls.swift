@@ -109,7 +109,8 @@ extension SyncConnection {
       chunks.heldBytes = 0
       try chunks.reserve(response)
     } catch {
-      (response, failure) = (.response(id: id, error: error), error)
+      response = .response(id: id, error: error)
+      failure = error
     }
     hub.metrics.recordCall(method, failure?.code, in: loop.time.monotonic.since(began))
     do throws(WebSocketError) {

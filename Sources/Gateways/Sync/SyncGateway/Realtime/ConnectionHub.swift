@@ -102,7 +102,8 @@ public final class ConnectionHub: Sendable {
       let frame = ByteBuffer.notification(notification)
       if frame.count <= SyncLimits.frameBytesMaximum { return frame }
       var short = notification
-      (short.previous, short.records) = (notification.cursor, [])
+      short.previous = notification.cursor
+      short.records = []
       return .notification(short)
     }
   }
@@ -190,7 +191,8 @@ extension WebSocketConfiguration {
   init(_ limits: ConnectionLimits, _ metrics: SyncMetrics) {
     self.init()
     self.limits = .sync(SyncLimits.firstFrameBytesMaximum)
-    (timeouts.pingAfter, timeouts.pong) = (limits.keepaliveInterval, limits.keepaliveInterval)
+    timeouts.pingAfter = limits.keepaliveInterval
+    timeouts.pong = limits.keepaliveInterval
     precondition(limits.outputFrames >= 2, "there is capacity for a response and for a notification")
     // The queues are separate, because a client that pulls much always has responses waiting.
     sendQueue.messagesMaximum = limits.outputFrames / 2
@@ -206,7 +208,8 @@ extension WebSocketConfiguration {
 extension WebSocketLimits {
   static func sync(_ bytesMaximum: Int) -> WebSocketLimits {
     var limits = WebSocketLimits()
-    (limits.frameBytesMaximum, limits.messageBytesMaximum) = (bytesMaximum, bytesMaximum)
+    limits.frameBytesMaximum = bytesMaximum
+    limits.messageBytesMaximum = bytesMaximum
     return limits
   }
 }
@@ -244,7 +247,8 @@ extension ConnectionHub {
     var handshake = ServerHandshake()
     handshake.subprotocols = Frame.subprotocols
     handshake.requiresSubprotocol = true
-    let (loop, accepted) = (exchange.loop, exchange.accepted)
+    let loop = exchange.loop
+    let accepted = exchange.accepted
     try await exchange.upgradeToWebSocket(handshake, configuration: webSocket) { connection in
       await SyncConnection(connection.socket, remote, accepted, on: loop, of: self).serve(&connection)
     }

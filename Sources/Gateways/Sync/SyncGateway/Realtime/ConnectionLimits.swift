@@ -126,7 +126,10 @@ public struct PeerResourceUsage: Equatable, Sendable {
 
   public init() {}
 
-  public init(connections: Int, spaces: Int) { (self.connections, self.spaces) = (connections, spaces) }
+  public init(connections: Int, spaces: Int) {
+    self.connections = connections
+    self.spaces = spaces
+  }
 
   public static let defaultMaximum = PeerResourceUsage(connections: 3, spaces: 1000)
 }

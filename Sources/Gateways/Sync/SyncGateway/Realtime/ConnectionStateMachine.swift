@@ -191,7 +191,8 @@ public struct ConnectionStateMachine: Sendable {
   private mutating func wait(for reason: CloseReason, _ now: MonotonicInstant) -> Step {
     pendingClose = reason
     // The timeout of the work in progress is the last deadline.
-    (lifetimeEnd, tokenEnd) = (now.advanced(by: limits.closeTimeout), .never)
+    lifetimeEnd = now.advanced(by: limits.closeTimeout)
+    tokenEnd = .never
     return .wait
   }
 

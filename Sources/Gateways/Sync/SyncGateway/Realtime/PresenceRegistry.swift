@@ -152,7 +152,9 @@ extension ConnectionHub {
     broker.broadcast(in: space, except: connection) {
       .notification(
         PresenceNotification {
-          ($0.space, $0.peer, $0.data) = (space.description, name(of: connection, in: space), data)
+          $0.space = space.description
+          $0.peer = name(of: connection, in: space)
+          $0.data = data
         })
     }
     return true
@@ -162,7 +164,9 @@ extension ConnectionHub {
     broker.broadcast(in: space, except: connection) {
       .notification(
         EventNotification {
-          ($0.space, $0.peer, $0.data) = (space.description, name(of: connection, in: space), data)
+          $0.space = space.description
+          $0.peer = name(of: connection, in: space)
+          $0.data = data
         })
     }
   }
@@ -171,7 +175,10 @@ extension ConnectionHub {
   func broadcastLeft(_ connection: UUID, _ space: SpaceID, hasExpired: Bool = false) {
     broker.broadcast(in: space, except: hasExpired ? nil : connection) {
       .notification(
-        PresenceLeft { ($0.space, $0.peer) = (space.description, name(of: connection, in: space)) })
+        PresenceLeft {
+          $0.space = space.description
+          $0.peer = name(of: connection, in: space)
+        })
     }
   }
 

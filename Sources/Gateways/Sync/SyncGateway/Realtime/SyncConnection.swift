@@ -119,7 +119,8 @@ public final class SyncConnection: @unchecked Sendable {
   @inline(never) private func end() {
     (remote.isClient ? hub.metrics.clients : hub.metrics.peers).decrement()
     hub.metrics.closed(socket.sentClose)
-    (frameMemory, pendingMemory) = (nil, nil)
+    frameMemory = nil
+    pendingMemory = nil
   }
 
   /// Handles the next event; false at the end of the connection.

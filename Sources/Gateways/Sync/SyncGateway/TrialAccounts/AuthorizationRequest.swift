@@ -94,7 +94,8 @@ public struct AppCallback: Equatable, Sendable {
     guard state.utf8.count <= AuthorizationRequest.textBytesMaximum else {
       throw .shown("state is too long.")
     }
-    (self.url, self.state) = (url, state)
+    self.url = url
+    self.state = state
   }
 
   /// The URL with `parameters` and the state.

@@ -92,7 +92,8 @@ public struct TrialAccounts: Sendable {
   func encryptedKeys(
     of user: String, in client: String, for recipient: P256.PublicKey
   ) throws(CryptoError) -> String {
-    let (encryption, app) = ("sync-v1", "app-keypair")
+    let encryption = "sync-v1"
+    let app = "app-keypair"
     let keys: JSONValue = [
       encryption: JWK(
         .symmetric(encryptionKey(of: user, in: client)), keyID: encryption, algorithm: "A256GCM"

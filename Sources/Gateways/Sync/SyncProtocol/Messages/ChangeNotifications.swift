@@ -20,7 +20,9 @@ public struct RecordsNotification: SyncNotification, StreamedMessage {
 
   /// A notification without records, which makes clients pull.
   public init(missedIn space: SpaceID, upTo cursor: SpaceCursor) {
-    (self.space, previous, self.cursor) = ("\(space)", cursor, cursor)
+    self.space = "\(space)"
+    previous = cursor
+    self.cursor = cursor
   }
 
   public init(from reader: inout CBORReader) throws(CBORError) {

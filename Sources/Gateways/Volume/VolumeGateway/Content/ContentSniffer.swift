@@ -54,7 +54,8 @@ enum ContentSniffer {
     let count = tag.utf8CodeUnitCount
     guard text.count > count, text[count] == 0x20 || text[count] == UInt8(ascii: ">") else { return false }
     for index in 0..<count {
-      let (byte, expected) = (text[index], tag.utf8Start[index])
+      let byte = text[index]
+      let expected = tag.utf8Start[index]
       let isLetter = expected &- UInt8(ascii: "A") < 26
       if (isLetter ? byte & 0xdf : byte) != expected { return false }
     }

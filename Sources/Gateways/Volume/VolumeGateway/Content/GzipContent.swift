@@ -26,7 +26,8 @@ enum GzipContent {
     _ data: ByteBuffer, bytesMaximum: Int, _ consume: (ByteBuffer) -> Void
   ) -> Result<Int, Failure> {
     do {
-      var (stream, piece) = (try GzipStream(data), ByteBuffer())
+      var stream = try GzipStream(data)
+      var piece = ByteBuffer()
       while try stream.next(into: &piece) {
         guard stream.position <= bytesMaximum else { return .failure(.tooLong) }
         consume(piece)

@@ -24,7 +24,10 @@ struct MediaTypeField {
 
   private static let unknown = MediaTypeField(unknownAs: MediaTypes.unknown)
 
-  private init(unknownAs type: String) { (text, essence) = (type, type) }
+  private init(unknownAs type: String) {
+    text = type
+    essence = type
+  }
 
   init(_ text: String?) throws(RequestError) {
     self.text = text ?? ""
@@ -55,7 +58,8 @@ struct MediaTypeField {
 
   /// Parses the value that SeaweedFS's own clients send: a form whose boundary is a plain token.
   private mutating func parseCommonForm() -> Bool {
-    let (prefix, bytes) = ("multipart/form-data; boundary=" as StaticString, text.utf8)
+    let prefix = "multipart/form-data; boundary=" as StaticString
+    let bytes = text.utf8
     let count = prefix.utf8CodeUnitCount
     guard bytes.count > count, bytes.starts(with: UnsafeBufferPointer(start: prefix.utf8Start, count: count))
     else {
@@ -63,7 +67,8 @@ struct MediaTypeField {
     }
     let value = bytes.dropFirst(count)
     guard value.allSatisfy(HTTPByte.isToken) else { return false }
-    (essence, boundary) = ("multipart/form-data", String(Substring(value)))
+    essence = "multipart/form-data"
+    boundary = String(Substring(value))
     return true
   }
 }

@@ -56,13 +56,18 @@ private struct VolumeCopy {
     _ status: VolumeServerPb_ReadVolumeFileStatusResponse, _ peer: VolumeServerPb_VolumeServerServiceClient,
     _ responses: GRPCResponseWriter<VolumeServerPb_VolumeCopyResponse>, _ time: any TimeSource
   ) {
-    (self.service, self.request, self.status, self.peer) = (service, request, status, peer)
-    (self.responses, self.time) = (responses, time)
+    self.service = service
+    self.request = request
+    self.status = status
+    self.peer = peer
+    self.responses = responses
+    self.time = time
   }
 
   func run() async throws(GRPCStatus) {
     try VolumeFileName.check(collection: status.collection)
-    let (paths, files) = (try await destination(), server.store.parts.files)
+    let paths = try await destination()
+    let files = server.store.parts.files
     // Shards share the description with their volume, and cannot be read without their layout in it.
     let keepsInfo = try await service.onDisk { () throws(FileError) in try paths.hasUsedShardIndex(files) }
     if keepsInfo && isTiered {

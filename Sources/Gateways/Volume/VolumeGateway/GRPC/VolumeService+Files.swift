@@ -50,7 +50,8 @@ extension VolumeService {
       throw GRPCStatus(.invalidArgument, "a server cannot copy a volume from itself")
     }
     let volume = try volume(request.volumeID)
-    let (files, path) = (server.store.parts.files, volume.paths.path(.data))
+    let files = server.store.parts.files
+    let path = volume.paths.path(.data)
     let isRemote = volume.isRemote
     let modified = try await onDisk { () throws(FileError) -> UInt64 in
       if isRemote { return volume.statistics.lastModified }
@@ -86,7 +87,8 @@ extension VolumeService {
     }
     guard var offset = first else { return }
     while offset < end {
-      let (start, count) = (offset, min(Self.pieceBytes, end - offset))
+      let start = offset
+      let count = min(Self.pieceBytes, end - offset)
       let bytes = try await reading(volume) { () throws(NeedleError) in
         try volume.dataBytes(at: start, count: count)
       }
@@ -125,7 +127,8 @@ extension VolumeService {
     let stop = Int(clamping: request.stopOffset)
     var offset = 0
     repeat {
-      let (start, count) = (offset, min(Self.pieceBytes, stop - offset))
+      let start = offset
+      let count = min(Self.pieceBytes, stop - offset)
       piece.fileContent = try await onDisk { () throws(FileError) in
         var bytes = ByteBuffer()
         if count > 0 { _ = try file.read(into: &bytes, count: count, at: start) }

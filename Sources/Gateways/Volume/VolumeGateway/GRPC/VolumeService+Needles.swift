@@ -136,7 +136,9 @@ extension VolumeService {
   private static func batch(
     _ start: NeedleRecordIterator, _ volume: NeedleVolume
   ) throws(NeedleError) -> (NeedleRecordIterator, [Needle]) {
-    var (iterator, needles, bytes) = (start, [Needle](), 0)
+    var iterator = start
+    var needles = [Needle]()
+    var bytes = 0
     while bytes < batchBytesMaximum, let record = try iterator.next() {
       guard volume.isCurrent(record) else { continue }
       needles.append(try iterator.needle(of: record))
@@ -178,7 +180,8 @@ extension VolumeService {
         let id = try FileID(parsing: text)
         (result.status, result.size, result.error) = await delete(id, checksCookie: !request.skipCookieCheck)
       } catch {
-        (result.status, result.error) = (400, "\(error)")
+        result.status = 400
+        result.error = "\(error)"
       }
       response.results.append(result)
     }

@@ -108,7 +108,8 @@ extension VolumeService {
     guard let name = incoming.target?.name, name.hasSuffix(".vif") || name.hasSuffix(".vif.copying") else {
       return
     }
-    let (parts, path) = (server.store.parts, incoming.path)
+    let parts = server.store.parts
+    let path = incoming.path
     let info = try await attempt(name) { () async throws(NeedleError) in
       try await parts.pool.perform(
         whenFull: .wait, refusal: { NeedleError.notRun($0) },
@@ -212,7 +213,8 @@ struct IncomingFile: Sendable {
   }
 
   mutating func append(_ piece: ByteBuffer) async throws(GRPCStatus) {
-    let (file, offset) = (file, count)
+    let file = file
+    let offset = count
     try await service.onDisk("failed to write file") { () throws(FileError) in
       try file.write(piece, at: offset)
     }
@@ -223,7 +225,10 @@ struct IncomingFile: Sendable {
   ///
   /// - Parameter modified: the modification time of the original, if known.
   func finish(modified: Timestamp? = nil) async throws(GRPCStatus) {
-    let (file, path, target, files) = (file, path, target, service.server.store.parts.files)
+    let file = file
+    let path = path
+    let target = target
+    let files = service.server.store.parts.files
     try await service.onDisk("failed to write file") { () throws(FileError) in
       if let modified { try file.setModified(modified) }
       try file.sync()
@@ -238,7 +243,8 @@ struct IncomingFile: Sendable {
 
   /// Removes the incomplete file.
   func discard() async {
-    let (files, path) = (service.server.store.parts.files, path)
+    let files = service.server.store.parts.files
+    let path = path
     do {
       try await service.onDisk { () throws(FileError) in try files.remove(path) }
     } catch {

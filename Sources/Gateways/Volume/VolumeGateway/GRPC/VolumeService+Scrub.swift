@@ -72,7 +72,8 @@ extension VolumeService {
   ///
   /// - Returns: one line for each volume.
   private func markReadOnly(_ volumes: [NeedleVolume]) async throws(GRPCStatus) -> [String] {
-    var (marked, failures): ([String], [GRPCStatus]) = ([], [])
+    var marked: [String] = []
+    var failures: [GRPCStatus] = []
     for volume in volumes {
       do {
         try await markReadOnly(volume, persists: true)

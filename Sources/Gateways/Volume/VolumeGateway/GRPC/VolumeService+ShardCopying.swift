@@ -168,8 +168,12 @@ struct IncomingShards {
     _ service: VolumeService, from source: VolumeServerPb_VolumeServerServiceClient, _ id: VolumeID,
     collection: String, to location: DiskLocation, throttle: Throttle
   ) {
-    (self.service, self.source, self.id, self.collection) = (service, source, id, collection)
-    (self.location, self.throttle) = (location, throttle)
+    self.service = service
+    self.source = source
+    self.id = id
+    self.collection = collection
+    self.location = location
+    self.throttle = throttle
   }
 
   /// Copies the file with the extension `ending`.
@@ -204,7 +208,8 @@ struct IncomingShards {
     let width = service.server.store.parts.offsetWidth
     let pieces = try await source.copyFile(
       copyRequest(VolumeFile.shardIndex.rawValue, false), .betweenServers())
-    var (buffered, deletions) = (ByteBuffer(), [NeedleID]())
+    var buffered = ByteBuffer()
+    var deletions = [NeedleID]()
     while let piece = try await pieces.next() {
       buffered.append(piece.fileContent)
       let completeBytes = buffered.count / width.rowBytes * width.rowBytes

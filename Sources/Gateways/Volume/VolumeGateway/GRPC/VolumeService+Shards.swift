@@ -80,8 +80,10 @@ extension VolumeService {
     }
     response.ecShardInfos = sizes.sorted { $0.key < $1.key }.map { shard, bytes in
       var info = VolumeServerPb_EcShardInfo()
-      (info.shardID, info.size) = (UInt32(shard), Int64(bytes))
-      (info.collection, info.volumeID) = (volume.collection, id.rawValue)
+      info.shardID = UInt32(shard)
+      info.size = Int64(bytes)
+      info.collection = volume.collection
+      info.volumeID = id.rawValue
       return info
     }
     // A long index may have to be read from disk.
@@ -110,7 +112,8 @@ extension VolumeService {
     _ responses: GRPCResponseWriter<VolumeServerPb_VolumeEcShardReadResponse>,
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
-    let (id, shard) = (VolumeID(rawValue: request.volumeID), Int(request.shardID))
+    let id = VolumeID(rawValue: request.volumeID)
+    let shard = Int(request.shardID)
     let holders = server.shards.shards(of: id).map(\.volume).filter { volume in
       volume.shards.contains { $0.shard == shard }
     }
@@ -134,7 +137,8 @@ extension VolumeService {
       piece.isDeleted = true
       return try await responses.send(piece)
     }
-    var (offset, remaining) = (Int(request.offset), Int(request.size))
+    var offset = Int(request.offset)
+    var remaining = Int(request.size)
     while remaining > 0 {
       let range = ShardRange(shard: shard, offset: offset, count: min(remaining, Self.pieceBytes))
       piece.data = try await onShards { () async throws(ErasureError) in try await volume.readShard(range) }

@@ -81,7 +81,8 @@ extension VolumeService {
     _ record: TailRecord, _ template: VolumeServerPb_VolumeTailSenderResponse,
     _ responses: GRPCResponseWriter<VolumeServerPb_VolumeTailSenderResponse>
   ) async throws(GRPCStatus) {
-    var (response, remaining) = (template, record.bytes)
+    var response = template
+    var remaining = record.bytes
     response.needleHeader = remaining.split(NeedleVersion.headerBytes)
     repeat {
       response.needleBody = remaining.split(min(Self.pieceBytes, remaining.count))
@@ -93,7 +94,9 @@ extension VolumeService {
   private static func records(
     _ start: NeedleRecordIterator, _ volume: NeedleVolume
   ) throws(NeedleError) -> (NeedleRecordIterator, [TailRecord]) {
-    var (iterator, records, bytes) = (start, [TailRecord](), 0)
+    var iterator = start
+    var records = [TailRecord]()
+    var bytes = 0
     while bytes < pieceBytes, let record = try iterator.next() {
       let content = try iterator.bytes(of: record)
       bytes += content.count
@@ -215,7 +218,8 @@ extension VolumeServerPb_VolumeServerServiceClient {
 
   fileprivate func hasEmptyNeedle(_ needle: NeedleID, in volume: VolumeID) async throws(GRPCStatus) -> Bool {
     var request = VolumeServerPb_VolumeNeedleStatusRequest()
-    (request.volumeID, request.needleID) = (volume.rawValue, needle.rawValue)
+    request.volumeID = volume.rawValue
+    request.needleID = needle.rawValue
     do {
       return try await volumeNeedleStatus(request, .betweenServers()).size == 0
     } catch {

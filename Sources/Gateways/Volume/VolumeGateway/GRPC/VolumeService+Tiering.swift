@@ -37,7 +37,8 @@ extension VolumeService {
       ) { (bytes) async throws(NeedleError) in
         guard let percentage = throttle.percentage(at: bytes) else { return }
         var progress = VolumeServerPb_VolumeTierMoveDatToRemoteResponse()
-        (progress.processed, progress.processedPercentage) = (Int64(bytes), percentage)
+        progress.processed = Int64(bytes)
+        progress.processedPercentage = percentage
         try await Self.notify(progress, responses)
       }
     }
@@ -70,7 +71,8 @@ extension VolumeService {
       ) { (bytes) async throws(NeedleError) in
         guard let percentage = throttle.percentage(at: bytes) else { return }
         var progress = VolumeServerPb_VolumeTierMoveDatFromRemoteResponse()
-        (progress.processed, progress.processedPercentage) = (Int64(bytes), percentage)
+        progress.processed = Int64(bytes)
+        progress.processedPercentage = percentage
         try await Self.notify(progress, responses)
       }
     }
@@ -111,7 +113,9 @@ private final class ProgressThrottle: Sendable {
   private let next: LockedValue<MonotonicInstant>
 
   init(_ total: Int, _ time: any TimeSource, every pause: Duration) {
-    (self.total, self.time, self.pause) = (total, time, pause)
+    self.total = total
+    self.time = time
+    self.pause = pause
     next = LockedValue(time.monotonic.advanced(by: pause))
   }
 

@@ -36,7 +36,8 @@ struct ChunkedFile: Sendable {
 
   /// Reads the whole file, to transform an image; nil when a chunk is unavailable.
   func collect() async -> ByteBuffer? {
-    var (data, reader) = (ByteBuffer(capacity: count), read(0..<count))
+    var data = ByteBuffer(capacity: count)
+    var reader = read(0..<count)
     do {
       while let piece = try await reader.next() { data.append(piece) }
     } catch {
@@ -192,7 +193,8 @@ public struct ChunkManifest: Hashable, Sendable {
     }
     for element in elements {
       guard let chunk = element.object else { throw RequestError("a chunk is not an object") }
-      let (offset, size) = (try Self.number(chunk["offset"]), try Self.number(chunk["size"]))
+      let offset = try Self.number(chunk["offset"])
+      let size = try Self.number(chunk["size"])
       guard offset >= 0, size >= 0, byteCount.addingReportingOverflow(size).overflow == false else {
         throw RequestError("a chunk has an invalid offset or size")
       }
@@ -219,9 +221,11 @@ public struct ChunkManifest: Hashable, Sendable {
 
   /// The chunks with the bytes in `range`, each with the range inside the chunk.
   public func pieces(of range: Range<Int>) -> [(chunk: Chunk, bytes: Range<Int>)] {
-    var (pieces, start) = ([(chunk: Chunk, bytes: Range<Int>)](), 0)
+    var pieces = [(chunk: Chunk, bytes: Range<Int>)]()
+    var start = 0
     for chunk in chunks {
-      let (from, to) = (max(range.lowerBound, start), min(range.upperBound, start + chunk.size))
+      let from = max(range.lowerBound, start)
+      let to = min(range.upperBound, start + chunk.size)
       if from < to { pieces.append((chunk, from - start..<to - start)) }
       start += chunk.size
     }

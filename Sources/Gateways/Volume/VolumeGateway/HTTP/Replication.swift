@@ -11,7 +11,10 @@ struct ReplicationError: Sendable {
   var reason: String
   var explanation: String
 
-  init(serverError explanation: String) { (reason, self.explanation) = ("server_error", explanation) }
+  init(serverError explanation: String) {
+    reason = "server_error"
+    self.explanation = explanation
+  }
 
   init(_ error: HTTPClientError) {
     reason =
@@ -48,7 +51,8 @@ extension VolumeHTTPContext {
   func replicas(
     of volume: NeedleVolume, for change: ReplicatedChange
   ) async throws(RequestError) -> [String] {
-    let (id, copyCount) = (volume.id.rawValue, volume.placement.copyCount)
+    let id = volume.id.rawValue
+    let copyCount = volume.placement.copyCount
     if copyCount == 1 { return [] }
     let addresses: [VolumeAddress]
     do {

@@ -70,7 +70,8 @@ extension VolumeHTTPHandler {
       try await write(reader, &exchange)
       try await exchange.finish()
     case .chunks(let file):
-      var (reader, first) = (file.read(part), ByteBuffer())
+      var reader = file.read(part)
+      var first = ByteBuffer()
       do {
         // The first chunks are fetched before the response begins, so that an unavailable one can still be
         // reported.

@@ -79,7 +79,8 @@ public struct VolumeHTTPMetrics: Sendable {
       labels: ["type"])
     inFlight = [.get, .post, .put, .delete, .head, .options].map { ($0, gauges.with($0.name)) }
     otherInFlight = gauges.with("INVALID")
-    let (requests, seconds) = (requests, seconds)
+    let requests = requests
+    let seconds = seconds
     let commonResponses: [(HTTPMethod, Int)] = [
       (.get, 200), (.post, 201), (.put, 201), (.delete, 202), (.get, 206),
     ]

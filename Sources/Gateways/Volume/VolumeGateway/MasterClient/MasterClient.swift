@@ -104,13 +104,16 @@ public final class MasterClient: Sendable {
   public func withShellLock<Output: Sendable>(_ body: @escaping @Sendable () async throws -> Output)
     async throws -> Output
   {
-    let (name, loop, timeout) = ("shell", channels.loop, Duration.seconds(5))
+    let name = "shell"
+    let loop = channels.loop
+    let timeout = Duration.seconds(5)
     let lease = LockedValue(MasterPb_LeaseAdminTokenResponse())
     // The release needs the token of the last response, so a request is never cancelled.
     let renew: @Sendable () async throws -> Void = { [self] in
       var request = MasterPb_LeaseAdminTokenRequest()
       (request.previousToken, request.previousLockTime) = lease.withLock { ($0.token, $0.lockTsNs) }
-      (request.lockName, request.clientName) = (name, "volume server \(server.id)")
+      request.lockName = name
+      request.clientName = "volume server \(server.id)"
       do throws(GRPCStatus) {
         let response = try await channels.master(current).leaseAdminToken(request, .betweenServers(timeout))
         lease.withLock { $0 = response }
@@ -554,7 +557,10 @@ private final class HeartbeatStream {
         case .duplicate(let uuids): return .duplicate(uuids)
         case .redirect(let leader): return .redirected(leader)
         case .goOn(let rules):
-          client.shared.withLock { ($0.rules, $0.isBeating) = (rules, true) }
+          client.shared.withLock {
+            $0.rules = rules
+            $0.isBeating = true
+          }
           if await store.adopt(rules) { pulse = loop.now }
         }
       }

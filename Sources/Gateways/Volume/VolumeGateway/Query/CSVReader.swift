@@ -11,7 +11,10 @@ public struct CSVReader: Sendable {
   /// The number of bytes read.
   public private(set) var offset = 0
 
-  public init(_ data: ByteBuffer, _ dialect: CSVDialect) { (self.data, self.dialect) = (data, dialect) }
+  public init(_ data: ByteBuffer, _ dialect: CSVDialect) {
+    self.data = data
+    self.dialect = dialect
+  }
 
   /// The fields of the next record; nil at the end. Empty lines and comments are skipped.
   public mutating func next() throws(RequestError) -> [ByteBuffer]? {
@@ -82,7 +85,8 @@ public struct CSVReader: Sendable {
   /// The length of the record delimiter at `index`; 0 when there is none.
   private func endBytes(at index: Int) -> Int {
     guard index < data.count else { return 0 }
-    let (byte, end) = (data[index], dialect.record)
+    let byte = data[index]
+    let end = dialect.record
     let next = index + 1 < data.count ? data[index + 1] : nil
     if byte == end[0] { return end.count == 1 ? 1 : next == end[1] ? 2 : 0 }
     return byte == UInt8(ascii: "\r") && end == [UInt8(ascii: "\n")] && next == end[0] ? 2 : 0

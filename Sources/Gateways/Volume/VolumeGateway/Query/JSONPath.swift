@@ -21,7 +21,9 @@ public struct JSONPath: Sendable {
 
   /// An empty path leads to no value.
   public init(_ text: String) {
-    var (steps, step, isEscaped): ([Step], [UInt8], Bool) = ([], [], false)
+    var steps: [Step] = []
+    var step: [UInt8] = []
+    var isEscaped: Bool = false
     for byte in text.utf8 {
       if byte == UInt8(ascii: "."), !isEscaped {
         steps.append(Step(step))

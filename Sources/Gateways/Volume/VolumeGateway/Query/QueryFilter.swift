@@ -24,7 +24,9 @@ struct QueryFilter: Sendable {
     guard let operand = Operand(rawValue: operand) else {
       throw RequestError("unknown filter operand \"\(operand)\"; known are = != < <= > >= % !% and none")
     }
-    (self.field, self.operand, text) = (QueryField(field), operand, ByteBuffer(value))
+    self.field = QueryField(field)
+    self.operand = operand
+    text = ByteBuffer(value)
     number = Double(value)
     pattern = LikePattern(value.utf8)
   }
@@ -111,7 +113,8 @@ struct LikePattern: Hashable, Sendable {
   private let parts: [Part]
 
   init(_ text: some Sequence<UInt8>) {
-    var (parts, isEscaped): ([Part], Bool) = ([], false)
+    var parts: [Part] = []
+    var isEscaped: Bool = false
     for byte in text {
       switch byte {
       case UInt8(ascii: "\\") where !isEscaped:
@@ -130,7 +133,8 @@ struct LikePattern: Hashable, Sendable {
   /// Returns whether `text` matches. The number of steps is at most the length of the text times that of the
   /// pattern.
   func matches(_ text: UnsafeRawBufferPointer) -> Bool {
-    var (position, index) = (0, 0)
+    var position = 0
+    var index = 0
     // The state to return to when the text after the last `*` does not match.
     var retry: (position: Int, index: Int)?
     while index < text.count {
@@ -145,14 +149,16 @@ struct LikePattern: Hashable, Sendable {
           position += 1
           continue
         case .byte(let byte) where byte == text[index]:
-          (position, index) = (position + 1, index + 1)
+          position = position + 1
+          index = index + 1
           continue
         case .byte: break
         }
       }
       guard let last = retry else { return false }
       retry = (last.position, last.index + 1)
-      (position, index) = (last.position + 1, last.index + 1)
+      position = last.position + 1
+      index = last.index + 1
     }
     return parts[position...].allSatisfy { $0 == .anything }
   }

@@ -119,7 +119,8 @@ struct BucketStorage: RemoteStorage {
 
   private func readPiece(_ key: String, _ range: Range<Int>) throws(ErrorNumber) -> ByteBuffer {
     if failureCache.isActive { throw .remoteFailure }
-    let (completed, outcome) = (ThreadSemaphore(), LockedValue<Result<ByteBuffer, ObjectStorageError>?>(nil))
+    let completed = ThreadSemaphore()
+    let outcome = LockedValue<Result<ByteBuffer, ObjectStorageError>?>(nil)
     group.next().spawn { [bucket] in
       let result: Result<ByteBuffer, ObjectStorageError>
       do throws(ObjectStorageError) {
@@ -164,7 +165,8 @@ public struct StorageConfigurationError: Error, CustomStringConvertible, Sendabl
   let reason: String
 
   init(_ backend: MasterPb_StorageBackend, _ reason: String) {
-    (self.backend, self.reason) = (backend, reason)
+    self.backend = backend
+    self.reason = reason
   }
 
   public var description: String {

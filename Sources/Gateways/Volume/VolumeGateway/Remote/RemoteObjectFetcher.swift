@@ -33,8 +33,11 @@ public final class RemoteObjectFetcher: Sendable {
     on group: EventLoopGroup, peers: HTTPClient, scheme: HTTPScheme, allowsAnyEndpoint: Bool,
     metrics: MetricRegistry
   ) {
-    (self.group, self.peers, self.scheme) = (group, peers, scheme)
-    (self.allowsAnyEndpoint, self.metrics) = (allowsAnyEndpoint, metrics)
+    self.group = group
+    self.peers = peers
+    self.scheme = scheme
+    self.allowsAnyEndpoint = allowsAnyEndpoint
+    self.metrics = metrics
   }
 
   /// The bucket that a caller describes.

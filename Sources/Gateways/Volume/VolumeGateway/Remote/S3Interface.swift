@@ -58,7 +58,10 @@ struct S3Interface: Equatable, Sendable {
   private init(
     _ endpoint: String, region: String = "", _ keyID: String, _ secret: String, isInPath: Bool = true
   ) {
-    (self.endpoint, self.region) = (endpoint, region.isEmpty ? "us-east-1" : region)
-    (self.keyID, self.secret, self.isInPath) = (keyID, secret, isInPath)
+    self.endpoint = endpoint
+    self.region = region.isEmpty ? "us-east-1" : region
+    self.keyID = keyID
+    self.secret = secret
+    self.isInPath = isInPath
   }
 }

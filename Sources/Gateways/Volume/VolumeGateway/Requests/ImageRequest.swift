@@ -74,7 +74,8 @@ struct ImageRequest: Equatable, Sendable {
   private static func area(_ query: RequestQuery) -> ImageArea? {
     let left = number(query["crop_x1"])
     let top = number(query["crop_y1"])
-    let (right, bottom) = (number(query["crop_x2"]), number(query["crop_y2"]))
+    let right = number(query["crop_x2"])
+    let bottom = number(query["crop_y2"])
     guard left >= 0, top >= 0, right > left, bottom > top else { return nil }
     return ImageArea(left: left, top: top, size: ImageSize(width: right - left, height: bottom - top))
   }

@@ -18,8 +18,12 @@ public struct NeedlePath: Hashable, Sendable {
 
   public init(_ path: UnsafeRawBufferPointer) {
     var slashes = 0
-    var (first, second, third) = (-1, -1, -1)
-    var (last, comma, dot) = (-1, -1, -1)
+    var first = -1
+    var second = -1
+    var third = -1
+    var last = -1
+    var comma = -1
+    var dot = -1
     for (index, byte) in path.enumerated() {
       switch byte {
       case UInt8(ascii: "/"):
@@ -30,7 +34,9 @@ public struct NeedlePath: Hashable, Sendable {
         default: break
         }
         slashes += 1
-        (last, comma, dot) = (index, -1, -1)
+        last = index
+        comma = -1
+        dot = -1
       case UInt8(ascii: ","): comma = index
       case UInt8(ascii: "."): dot = index
       default: break
@@ -103,7 +109,8 @@ enum NeedleName {
   /// Parses `text` when it has only hexadecimal digits, and not too many.
   static func plainNeedle(_ text: UnsafeRawBufferPointer) -> (NeedleID, NeedleCookie)? {
     guard text.count > 8 && text.count <= 24 else { return nil }
-    var (key, word): (UInt64, UInt64) = (0, 0)
+    var key: UInt64 = 0
+    var word: UInt64 = 0
     for byte in text {
       guard let digit = HTTPByte.hexValue(byte) else { return nil }
       // The last eight digits end up in the lower half of `word`, those before them in `key`.
@@ -119,7 +126,8 @@ enum PathNormalizer {
   /// Returns false for a path with an empty segment before the last one, or with a segment of one or two
   /// dots.
   static func isClean(_ path: UnsafeRawBufferPointer) -> Bool {
-    var (index, slash) = (0, true)
+    var index = 0
+    var slash = true
     guard path.first == UInt8(ascii: "/") else { return false }
     while index + 1 < path.count {
       index += 1

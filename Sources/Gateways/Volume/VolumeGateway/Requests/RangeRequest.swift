@@ -26,7 +26,10 @@ public enum RangeRequest: Hashable, Sendable {
       self = .malformed
       return
     }
-    var (parts, remaining, isTooLong, hasOutside) = ([Range<Int>](), length, false, false)
+    var parts = [Range<Int>]()
+    var remaining = length
+    var isTooLong = false
+    var hasOutside = false
     for member in field[unit.count...].split(separator: UInt8(ascii: ",")) {
       let text = HTTPByte.trimmingBlanks(UnsafeRawBufferPointer(rebasing: member))
       if text.isEmpty { continue }

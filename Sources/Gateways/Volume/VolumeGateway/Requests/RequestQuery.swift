@@ -34,7 +34,8 @@ public struct RequestQuery: Sendable {
         continue
       }
       let equals = part.firstIndex(of: UInt8(ascii: "=")) ?? part.endIndex
-      let (name, value) = (part[..<equals], part[equals...].dropFirst())
+      let name = part[..<equals]
+      let value = part[equals...].dropFirst()
       guard let name = decoded(name), let value = decoded(value) else { continue }
       parameters.append((name, value))
     }

@@ -16,8 +16,12 @@ enum HTMLWriter {
   /// A number of bytes for people, such as `1.5 GiB`.
   static func size(_ bytes: UInt64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"]
-    var (value, unit) = (Double(bytes), 0)
-    while value >= 1024, unit < units.count - 1 { (value, unit) = (value / 1024, unit + 1) }
+    var value = Double(bytes)
+    var unit = 0
+    while value >= 1024, unit < units.count - 1 {
+      value = value / 1024
+      unit = unit + 1
+    }
     return unit == 0 ? "\(bytes) B" : "\((value * 100).rounded() / 100) \(units[unit])"
   }
 }

@@ -62,7 +62,8 @@ enum StoreMetrics {
       "SeaweedFS_volumeServer_resource", help: "Bytes of the disks, by directory.", labels: ["name", "type"]
     ) {
       store.locations.flatMap { location in
-        let (name, space) = (location.settings.path.string, location.space)
+        let name = location.settings.path.string
+        let space = location.space
         return [
           (labels: [name, "all"], value: Double(space.totalBytes)),
           (

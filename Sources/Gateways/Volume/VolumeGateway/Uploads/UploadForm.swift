@@ -62,7 +62,8 @@ struct UploadForm {
   private mutating func take(_ event: MultipartEvent) throws(HTTPError) -> Bool {
     switch event {
     case .part(let part):
-      (fieldName, value) = (part.name, ByteBuffer())
+      fieldName = part.name
+      value = ByteBuffer()
       hasFile = part.fileName?.isEmpty == false
       if hasFile || isFirst { found.describe(by: part) }
     case .data(let piece):

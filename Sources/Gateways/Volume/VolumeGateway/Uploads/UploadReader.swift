@@ -122,7 +122,8 @@ struct UploadReader {
   {
     let file: UploadedFile
     do throws(UploadError) {
-      var (form, count) = (try UploadForm(type, bytesMaximum: bytesMaximum), 0)
+      var form = try UploadForm(type, bytesMaximum: bytesMaximum)
+      var count = 0
       while try form.needsMore(), let piece = try await Self.nextPiece(of: &exchange) {
         count += piece.count
         guard hold(count) else { throw .outOfMemory }

@@ -39,13 +39,15 @@ struct UploadedNeedle: Sendable {
   init(
     _ file: UploadedFile, _ options: UploadOptions, id: NeedleID, cookie: NeedleCookie
   ) throws(RequestError) {
-    let (mime, name) = (Self.mime(of: file, options), file.name)
+    let mime = Self.mime(of: file, options)
+    let name = file.name
     digest = file.expectedDigest
     byteCount = try Self.check(file, bytesMaximum: options.expandedBytesMaximum)
     if options.isChunkManifest, byteCount > ChunkManifest.bytesMaximum {
       throw RequestError("chunk manifest over the limited \(ChunkManifest.bytesMaximum) bytes")
     }
-    var (data, flags) = (file.data, NeedleFlags([.hasName, .hasMime, .hasLastModified]))
+    var data = file.data
+    var flags = NeedleFlags([.hasName, .hasMime, .hasLastModified])
     if options.fixesOrientation, !file.isCompressed, let upright = Self.upright(data, name, mime) {
       data = upright
     }
@@ -78,7 +80,8 @@ struct UploadedNeedle: Sendable {
   /// The media type to store, derived from the declared type and the file name. Only raw uploads keep
   /// `application/octet-stream`.
   private static func mime(of file: UploadedFile, _ options: UploadOptions) -> String {
-    let (declared, unknown) = (file.declaredType, MediaTypes.unknown)
+    let declared = file.declaredType
+    let unknown = MediaTypes.unknown
     let mime = file.isPart ? "" : declared
     if options.isChunkManifest { return mime }
     let byName = typeByName(file.name)
@@ -94,14 +97,17 @@ struct UploadedNeedle: Sendable {
 
   /// Verifies the MD5, and returns the length of the file without compression.
   private static func check(_ file: UploadedFile, bytesMaximum: Int) throws(RequestError) -> Int {
-    var (count, expandedDigest): (Int, Digest<MD5>?) = (file.data.count, nil)
+    var count: Int = file.data.count
+    var expandedDigest: Digest<MD5>? = nil
     if file.isCompressed {
       var hash = MD5()
       let length = GzipContent.scan(file.data, bytesMaximum: bytesMaximum) { piece in
         if !file.expectedDigest.isEmpty { hash.update(piece) }
       }
       switch length {
-      case .success(let length): (count, expandedDigest) = (length, hash.finalize())
+      case .success(let length):
+        count = length
+        expandedDigest = hash.finalize()
       case .failure(.tooLong):
         throw RequestError("file over the limited \(bytesMaximum) bytes after decompression")
       // As in SeaweedFS, data that cannot be decompressed is stored all the same.

@@ -23,8 +23,10 @@ enum AuditPage {
       "Audit",
       summary:
         "Every change and sign-in of the last 400 days, with its user and its outcome, the newest first.")
-    var (list, entries) = (ListRequest(), [AuditEntry]())
-    (list.filter, list.cursor) = (conditions.joined(separator: ","), request["cursor"])
+    var list = ListRequest()
+    var entries = [AuditEntry]()
+    list.filter = conditions.joined(separator: ",")
+    list.cursor = request["cursor"]
     for _ in 0..<pagesMaximum {
       let page = try await request.call(NodeOperations.audit, list)
       entries += page.items

@@ -49,7 +49,10 @@ struct Chart {
     _ name: String, _ title: String, _ unit: Unit, _ lines: KeyValuePairs<String, String>,
     _ explanation: String
   ) {
-    (self.name, self.title, self.unit, self.explanation) = (name, title, unit, explanation)
+    self.name = name
+    self.title = title
+    self.unit = unit
+    self.explanation = explanation
     self.lines = lines.enumerated().map { Line(series: $1.key, label: $1.value, colour: $0 + 1) }
   }
 
@@ -60,7 +63,9 @@ struct Chart {
     let maximum = lines.flatMap { $0.values(in: report) }.compactMap(\.self).max()
     let top = unit.ceiling(of: maximum ?? 0)
     let width = max(1, (report.series.first?.values.count ?? 0) - 1)
-    var (legend, axes, paths) = (Markup(), Markup(), Markup())
+    var legend = Markup()
+    var axes = Markup()
+    var paths = Markup()
     for line in lines {
       let values = line.values(in: report)
       let latest = values.suffix(2).compactMap(\.self).last
@@ -91,7 +96,8 @@ struct Chart {
 
   /// The line and the area below it. Both have gaps where samples are missing.
   private static func paths(_ values: [Double?], top: Double) -> Markup {
-    var (line, area) = ("", "")
+    var line = ""
+    var area = ""
     for run in values.split(separator: nil) {
       let points = zip(run.indices, run.compactMap(\.self)).map { "\($0) \(Int(500 - 500 * $1 / top))" }
         .joined(separator: " ")

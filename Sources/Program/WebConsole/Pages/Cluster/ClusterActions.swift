@@ -56,9 +56,8 @@ enum ClusterActions {
         "failure_domain", "Failure domain of \(member.name)", value: member.record?.failureDomain,
         help: "A label for nodes that may fail together, such as a rack."),
     ]
-    (form.command, form.detectsChanges) = (
-      "cluster node update {node} --failure-domain={failure_domain}", true
-    )
+    form.command = "cluster node update {node} --failure-domain={failure_domain}"
+    form.detectsChanges = true
     form.request = {
       let domain = request.field("failure_domain") ?? member.record?.failureDomain
       return ClusterAPI.NodeUpdate(node: member.recordedName, failureDomain: domain)
@@ -74,7 +73,8 @@ enum ClusterActions {
       <p>The leader finishes its open requests, stops its jobs, and restarts as a follower. Writes pause for a few seconds, and \
       nothing that was acknowledged is lost.</p>
       """
-    (form.fields, form.command) = ([.hidden("node")], "cluster transfer {node}")
+    form.fields = [.hidden("node")]
+    form.command = "cluster transfer {node}"
     // The next page might be requested from the node that is restarting.
     form.done = { _ in Done(showing: .notice(.busy, "The leadership is passing to \(node).")) }
   }
@@ -97,15 +97,17 @@ enum ClusterActions {
   static let reactivate = Action("reactivate-node", "Reactivate", ClusterOperations.reactivateNode) {
     request, form in
     let node = try request.required("node")
-    (form.title, form.fields, form.command) = (
-      "Reactivate \(node)", [.hidden("node")], "cluster node reactivate {node}"
-    )
+    form.title = "Reactivate \(node)"
+    form.fields = [.hidden("node")]
+    form.command = "cluster node reactivate {node}"
     form.done = { _ in Done("\(node) is active again.") }
   }
 
   static let remove = Action("remove-node", "Remove", ClusterOperations.removeNode) { request, form in
-    let (name, cluster) = (try request.required("node"), try await ClusterState(request))
-    (form.title, form.confirmation) = ("Remove \(name)", name)
+    let name = try request.required("node")
+    let cluster = try await ClusterState(request)
+    form.title = "Remove \(name)"
+    form.confirmation = name
     form.text =
       "<p>The node leaves the cluster for good, and its disks are retired. It can return only as a new node.</p>"
     form.fields = [
@@ -168,7 +170,8 @@ enum ClusterActions {
   }
 
   static let replaceDisk = Action("replace-disk", "Replace", FilesOperations.addDisk) { request, form in
-    let (name, cluster) = (try request.required("disk"), try await ClusterState(request))
+    let name = try request.required("disk")
+    let cluster = try await ClusterState(request)
     guard let disk = try await cluster.member(of: request).disks.first(where: { $0.name == name }) else {
       throw CommandFailure.notFound("the node has no disk \(name)", hint: "its page lists its disks")
     }
@@ -181,12 +184,14 @@ enum ClusterActions {
       .hidden("name", value: place), .hidden("path", value: disk.path),
       .checkbox("accept_loss", "Accept the loss of content that parity does not cover"),
     ]
-    (form.command, form.confirmation) = ("files disk add {name} {path} --accept-loss={accept_loss}", place)
+    form.command = "files disk add {name} {path} --accept-loss={accept_loss}"
+    form.confirmation = place
   }
 
   static let retireDisk = Action("retire-disk", "Retire", FilesOperations.retireDisk) { request, form in
     let name = try request.required("name")
-    (form.title, form.confirmation) = ("Retire the disk \(name)", name)
+    form.title = "Retire the disk \(name)"
+    form.confirmation = name
     form.text = "<p>Its chunks move to the other disks, and then it is no longer used.</p>"
     form.text += await request.part {
       let departure = try await departure(of: name, request)

@@ -209,7 +209,8 @@ enum ClusterPage {
     let member = try await cluster.member(of: request)
     let parameters = ["node": member.name]
     var view = View(member.name, summary: "A node of the cluster, and its disks.")
-    (view.state, view.refreshSeconds) = (cluster.badges(of: member), 2)
+    view.state = cluster.badges(of: member)
+    view.refreshSeconds = 2
     view.actions = ClusterActions.buttons(for: member, in: cluster, request, style: .plain)
     if let warning = warning(about: member) { view.body += .notice(.warning, warning) }
     if member.isDraining && cluster.replication?.leader != nil {

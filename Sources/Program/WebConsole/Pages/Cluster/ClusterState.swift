@@ -127,7 +127,8 @@ extension PageCall {
   func allItems<Request: PageRequest, Item>(_ operation: NodeOperation<Request, Page<Item>>, _ first: Request)
     async throws -> [Item]
   {
-    var (list, items) = (first, [Item]())
+    var list = first
+    var items = [Item]()
     list.limit = Request.limitMaximum
     repeat {
       let page = try await call(operation, list)

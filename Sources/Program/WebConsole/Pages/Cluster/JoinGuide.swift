@@ -35,15 +35,17 @@ enum JoinGuide {
         ])
       return view
     }
-    var (name, address, options): (String?, String?, [String]) = (
-      request["name"], request["address"], request["witness"] == nil ? [] : ["--witness"]
-    )
+    var name: String? = request["name"]
+    var address: String? = request["address"]
+    var options: [String] = request["witness"] == nil ? [] : ["--witness"]
     var fields: [Field] = [
       .text("name", "Name", placeholder: "delta", isRequired: true), .checkbox("witness", "Only votes"),
     ]
     if let lost = request["replace"].flatMap({ cluster[$0]?.peer }) {
       view = View("Replace \(lost.name)", summary: "A new node takes the place of one that is gone for good.")
-      (name, address, fields) = (lost.name, address ?? lost.address, [])
+      name = lost.name
+      address = address ?? lost.address
+      fields = []
       options = lost.witness ? ["--replace", "--witness"] : ["--replace"]
       view.body +=
         lost.connected

@@ -77,7 +77,8 @@ enum ConsumersPage {
       consumer.isGroup
       ? "A group of Kafka clients. Retention does not wait for it."
       : "A \(consumer.kind) of the log. Retention keeps the records after its positions."
-    (view.state, view.refreshSeconds) = (state(of: consumer), 3)
+    view.state = state(of: consumer)
+    view.refreshSeconds = 3
     let name = ["consumer": consumer.consumer, "kind": consumer.kind]
     view.actions = [
       request.button(reset, name),
@@ -141,7 +142,8 @@ enum ConsumersPage {
     ]
     form.request = {
       var reset = try selection(request)
-      (reset.topic, reset.partition) = (request["topic"], try request.integer("partition"))
+      reset.topic = request["topic"]
+      reset.partition = try request.integer("partition")
       reset.position = try request.required("position")
       return reset
     }
@@ -162,7 +164,8 @@ enum ConsumersPage {
     form.title = "Remove \(consumer.consumer)"
     form.text =
       "<p>Its positions are lost, and retention no longer waits for it. This frees \(bytes: consumer.bytesHeldBack) now.</p>"
-    (form.fields, form.confirmation) = ([.hidden("consumer")], consumer.consumer)
+    form.fields = [.hidden("consumer")]
+    form.confirmation = consumer.consumer
     form.command = "log consumers remove {consumer}"
     form.done = { _ in Done("\(consumer.consumer) has been removed.", at: Link("consumers")) }
   }
@@ -173,7 +176,8 @@ enum ConsumersPage {
     form.text =
       "<p>Its offsets are lost. Clients that join it again start where their <code>auto.offset.reset</code> says.</p>"
     if group.members ?? 0 > 0 { form.refusal = activeMembers }
-    (form.fields, form.confirmation) = ([.hidden("group", value: group.consumer)], group.consumer)
+    form.fields = [.hidden("group", value: group.consumer)]
+    form.confirmation = group.consumer
     form.done = { _ in Done("\(group.consumer) has been removed.", at: Link("consumers")) }
   }
 }

@@ -16,7 +16,8 @@ enum FileActions {
     request, form in
     let parent = BrowsedPath(request["path"] ?? "/")
     let path = parent.appending(request["name"] ?? "NAME")
-    (form.title, form.submit) = ("New folder in \(parent.text)", "Create")
+    form.title = "New folder in \(parent.text)"
+    form.submit = "Create"
     form.fields = [.text("name", "Name", isRequired: true)]
     form.request = {
       guard path.names.count == parent.names.count + 1 else {
@@ -43,7 +44,8 @@ enum FileActions {
 
   static let digest = Action("digest-file", "Checksum", ContentOperations.digest) { request, form in
     let path = BrowsedPath(try request.required("path"))
-    (form.title, form.submit) = ("SHA-256 of \(path.name)", "Compute")
+    form.title = "SHA-256 of \(path.name)"
+    form.submit = "Compute"
     form.text =
       "<p>The node reads the whole file. Compare the result with that of <code>sha256sum</code> for your copy.</p>"
     form.request = { FilesAPI.FileName(file: path.text) }

@@ -36,7 +36,8 @@ enum FileSnapshots {
 
   private static let create = Action("create-snapshot", "Take snapshot", SnapshotOperations.create) {
     _, form in
-    (form.title, form.submit) = ("Take a snapshot of all files", "Take")
+    form.title = "Take a snapshot of all files"
+    form.submit = "Take"
     form.fields = [.text("name", "Name", help: "Leave this empty for a name with the time.")]
     form.command = "files snapshot create {name}"
     form.done = { Done("The snapshot \($0.name) was taken.", at: link) }
@@ -61,7 +62,8 @@ enum FileSnapshots {
   }
 
   static let restore = Action("restore-snapshot", "Restore", SnapshotOperations.restore) { request, form in
-    let (name, path) = (try request.required("name"), BrowsedPath(try request.required("path")))
+    let name = try request.required("name")
+    let path = BrowsedPath(try request.required("path"))
     form.title = "Restore \(path.isRoot ? "all files" : path.name) from \(name)"
     form.text = """
       <p>\(Markup.code(path.text)) becomes what it was in the snapshot: changed files are replaced, and newer ones are deleted. \

@@ -24,7 +24,8 @@ enum FileTransfers {
     guard file.kind == .file else { throw CommandFailure(.data, "\(file.name) is not a file") }
     let size = Int64(clamping: file.size)
     let tag = EntityTag("\(file.inode)-\(file.modified.nanoseconds)-\(size)")
-    let (validators, now) = (HTTPValidators(entityTag: tag), request.now.seconds)
+    let validators = HTTPValidators(entityTag: tag)
+    let now = request.now.seconds
     var fields: HTTPFields = ["Accept-Ranges": "bytes", "ETag": tag.description]
     let conditions = HTTPConditions(request.head, validators, now: now)
     guard conditions == .hold else {
@@ -32,11 +33,13 @@ enum FileTransfers {
     }
     let wanted =
       HTTPConditions.honorsRange(request.head, validators, now: now) ? request.head.fields["range"] : nil
-    var (status, range): (HTTPStatus, Range<Int64>) = (200, 0..<size)
+    var status: HTTPStatus = 200
+    var range: Range<Int64> = 0..<size
     switch ByteRangeSelection(wanted, length: size, partsMaximum: 1) {
     case .whole, .parts: break
     case .part(let part):
-      (status, range) = (206, part)
+      status = 206
+      range = part
       fields.append("Content-Range", ContentRange.part(part, of: size))
     case .unsatisfiable:
       return try await exchange.respond(
@@ -44,7 +47,8 @@ enum FileTransfers {
     }
     // By now the path may belong to another file, unless it is in a snapshot, whose files cannot be found by their IDs.
     var content = FilesAPI.FileRange(file: details.isInSnapshot ? path : file.fileId)
-    (content.offset, content.length) = (UInt64(range.lowerBound), UInt64(range.count))
+    content.offset = UInt64(range.lowerBound)
+    content.length = UInt64(range.count)
     let sent = try await request.download(
       ContentOperations.retrieve, content, to: &exchange, convert: ContentLines.decode
     ) { exchange in
@@ -87,9 +91,11 @@ enum FileTransfers {
       let progress = try await request.call(UploadOperations.append, piece) {
         try await exchange.nextChunk().map { ContentLines.encode($0) }
       }
-      (status, json) = (200, try JSONValue(encoding: progress))
+      status = 200
+      json = try JSONValue(encoding: progress)
     } catch let problem as Problem {
-      (status, json) = (problem.status, try JSONValue(encoding: problem))
+      status = problem.status
+      json = try JSONValue(encoding: problem)
     }
     try await exchange.respond(
       HTTPResponse(HTTPStatus(status), contentType: "application/json", body: ByteBuffer(json.text())))
@@ -101,7 +107,8 @@ enum FileTransfers {
     let hasToken = try await form.nextPart(&exchange)?.name == "csrf"
     let token = hasToken ? try await form.text(&exchange) : nil
     try request.verify(token: token, exchange)
-    var (count, replaces) = (0, false)
+    var count = 0
+    var replaces = false
     while let part = try await form.nextPart(&exchange) {
       if part.name == "replaces" { replaces = true }
       guard let name = BrowsedPath(part.fileName ?? "").names.last else { continue }
@@ -126,7 +133,8 @@ private struct MultipartForm {
   init(contentType: String) throws {
     var limits = MultipartLimits()
     // The file system limits the size of files.
-    (limits.partsMaximum, limits.partBytesMaximum) = (1000, 1 << 40)
+    limits.partsMaximum = 1000
+    limits.partBytesMaximum = 1 << 40
     parser = try MultipartParser(contentType: contentType, limits: limits)
   }
 

@@ -67,7 +67,9 @@ enum FilesPage {
     _ path: BrowsedPath, isReadOnly: Bool, to view: inout View, _ request: PageCall
   ) async throws {
     var listing = TreeAPI.Listing(path: path.text)
-    (listing.search, listing.order, listing.cursor) = (request["q"], request["order"], request["cursor"])
+    listing.search = request["q"]
+    listing.order = request["order"]
+    listing.cursor = request["cursor"]
     let page = try await request.call(TreeOperations.list, listing)
     var table = Table<TreeAPI.Entry>("Contents of \(path.text)")
     table.search = "Search this folder by name"
@@ -149,7 +151,8 @@ enum FilesPage {
 
   private static func history(of file: TreeAPI.Entry, _ request: PageCall) async throws -> Markup {
     var search = SearchAPI.Request(topic: "files")
-    (search.filter, search.limit) = ("inode = \(file.inode) -type:varve.files.Accessed.v1", 6)
+    search.filter = "inode = \(file.inode) -type:varve.files.Accessed.v1"
+    search.limit = 6
     let found = try await request.call(SearchOperations.search, search)
     var table = Table<RecordPreview>("Events of this file")
     table.empty = .empty("No recent events", "Search the whole topic for the older ones.")

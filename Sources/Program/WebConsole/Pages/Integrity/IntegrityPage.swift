@@ -164,7 +164,8 @@ enum IntegrityPage {
   }
 
   private static let checkLog = Action("check-log", "Check now", RecordOperations.verify) { _, form in
-    (form.title, form.command) = ("Check the log", "log verify")
+    form.title = "Check the log"
+    form.command = "log verify"
     form.text =
       "<p>This reads the batches, records and indexes of all topics at full speed, and changes nothing.</p>"
     form.started = { _ in Done("The job has started.", at: Link("integrity")) }

@@ -179,7 +179,8 @@ private enum JobReport {
   static func markup(_ value: JSONValue, name: String) -> Markup {
     if let items = value.array, items.first?.object != nil { return table(items, name: name) }
     guard value.object != nil else { return cell(value, name: name) }
-    var (facts, lists) = ([(String, Markup)](), Markup())
+    var facts = [(String, Markup)]()
+    var lists = Markup()
     for member in flattened(value) where member.value != .null && member.value.array?.isEmpty != true {
       if let items = member.value.array, items.first?.object != nil {
         lists += "<h3>\(label(member.key))</h3>\(table(items, name: label(member.key)))"

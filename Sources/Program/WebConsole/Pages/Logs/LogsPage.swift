@@ -44,8 +44,11 @@ enum LogsPage {
 
   private static func lines(of nodes: NodeChoice, _ request: PageCall) async throws -> Markup {
     var query = MonitoringOperations.LogQuery()
-    (query.text, query.requestID) = (request["text"], request["request_id"])
-    (query.level, query.module, query.cursor) = (request["level"], request["module"], request["cursor"])
+    query.text = request["text"]
+    query.requestID = request["request_id"]
+    query.level = request["level"]
+    query.module = request["module"]
+    query.cursor = request["cursor"]
     let (pages, missing) = try await nodes.collect { [query] in
       [try await $0.call(MonitoringOperations.logLines, query)]
     }

@@ -94,7 +94,8 @@ enum OverviewPage {
       series.first { $0.name == name }?.values.dropLast().map { $0 ?? 0 } ?? []
     }
     let lag = activity.projectionLag
-    var (topics, projections) = (node.topics, activity.projections)
+    var topics = node.topics
+    var projections = activity.projections
     if !showsAll(request) {
       // A log that cannot be listed is among the findings, which this page must still show.
       let own = UsageOperations.Request.ofUsers(limit: 1)
@@ -150,7 +151,8 @@ enum OverviewPage {
     table.column("Topic") { .link(.text($0.topic), to: Link("topics", $0.topic)) }
     table.column("Type") { item in
       // The package of one of the node's own events only repeats the topic.
-      let (type, prefix) = (item.record.type ?? "", "varve.\(item.topic).")
+      let type = item.record.type ?? ""
+      let prefix = "varve.\(item.topic)."
       return .text(type.hasPrefix(prefix) ? String(type.dropFirst(prefix.count)) : type)
     }
     table.column("Key", style: .code) { "\($0.record.key)" }

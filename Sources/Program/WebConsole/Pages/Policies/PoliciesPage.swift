@@ -76,7 +76,9 @@ enum PoliciesPage {
     let current = try await request.call(
       ClusterOperations.getPolicy, ClusterAPI.PolicyPath(path: path ?? "/"))
     if let path {
-      (form.title, form.submit, form.detectsChanges) = ("Change the policy of \(path)", "Save", true)
+      form.title = "Change the policy of \(path)"
+      form.submit = "Save"
+      form.detectsChanges = true
     }
     let sizes = (12...26).map { (String(1 << $0), ByteSize(bytes: 1 << $0).description) }
     form.text = "<p>It applies to content that is written from now on. Stored content stays as it is.</p>"
@@ -103,12 +105,14 @@ enum PoliciesPage {
     let path = try request.required("path")
     let above = path.unicodeScalars.split(separator: "/").dropLast().map { String($0) }.joined(separator: "/")
     let next = try await request.call(ClusterOperations.getPolicy, ClusterAPI.PolicyPath(path: "/" + above))
-    (form.title, form.isDestructive) = ("Remove the policy of \(path)", true)
+    form.title = "Remove the policy of \(path)"
+    form.isDestructive = true
     form.text = """
       <p>New content will be stored as \(next.dataShards)+\(next.parityShards), by the policy of \(Markup.code(next.from)). \
       Stored content stays as it is.</p>
       """
-    (form.fields, form.command) = ([.hidden("path")], "cluster policy remove {path}")
+    form.fields = [.hidden("path")]
+    form.command = "cluster policy remove {path}"
     form.done = { _ in Done("The policy has been removed.", at: Link("policies")) }
   }
 }

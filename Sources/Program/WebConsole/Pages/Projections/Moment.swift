@@ -19,7 +19,8 @@ struct Moment {
     guard let position = ConsistencyToken(text), position.next > .zero else { return }
     let moment = try await request.call(
       HistoryOperations.moment, HistoryOperations.MomentRequest(projection: projection, position: text))
-    (parameter, event) = (moment.after, (position, moment))
+    parameter = moment.after
+    event = (position, moment)
     label = "\(time: moment.time), just after the event \(position.recordLink)"
   }
 

@@ -32,7 +32,8 @@ enum ProjectionActions {
     "accept_loss", "Build even if the log has lost events", help: "The new tables will lack their effects.")
 
   static let skip = Action("skip-event", "Skip the event", ProjectionOperations.skip) { request, form in
-    let (name, offset) = (try request.required("projection"), try request.required("offset"))
+    let name = try request.required("projection")
+    let offset = try request.required("offset")
     form.text = """
       <p>\(Markup.code(name)) will continue after offset \(offset), and its tables will lack the effects of that event. \
       The decision is stored in the log, so rebuilds skip the event too.</p>

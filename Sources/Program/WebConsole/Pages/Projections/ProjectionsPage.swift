@@ -48,7 +48,8 @@ enum ProjectionsPage {
     guard let event = ConsistencyToken(position), event.next > .zero else {
       throw CommandFailure(.usage, "after must be the position after an event, such as orders-0@12")
     }
-    let (topic, published) = (event.partition.topic.text, try await request.publishedProjections())
+    let topic = event.partition.topic.text
+    let published = try await request.publishedProjections()
     var view = View("Tables after a record", summary: "These projections read \(event.recordLink).")
     var table = Table<ProjectionState>("Projections that read the topic")
     table.column("Projection") { .link(.text($0.name), to: $0.link) }

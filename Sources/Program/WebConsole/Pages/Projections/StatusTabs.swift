@@ -154,7 +154,8 @@ enum StatusTabs {
   /// The latest revisions, the newest first.
   static func revisions(of name: String, _ request: PageCall) async throws -> [DeclaredAPI.StoredRevision] {
     var query = DeclaredAPI.List(projection: name)
-    (query.order, query.limit) = ("-revision", 20)
+    query.order = "-revision"
+    query.limit = 20
     return try await request.call(DeclaredOperations.revisions, query).items
   }
 
@@ -204,7 +205,8 @@ struct VerificationResult {
 
   /// The outcome and time of the last verification of each projection that the node remembers.
   static func latest(_ request: PageCall) async throws -> [String: Markup] {
-    var (query, latest) = (ListRequest(), [String: Markup]())
+    var query = ListRequest()
+    var latest = [String: Markup]()
     query.filter = "operation=\(ProjectionOperations.verify.route.name),state=succeeded"
     query.limit = JobTable.endedMaximum
     for job in try await request.call(NodeOperations.listJobs, query).items.reversed()

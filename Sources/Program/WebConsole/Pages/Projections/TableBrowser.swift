@@ -28,7 +28,9 @@ struct TableBrowser {
   private let link: Link
 
   init(_ projection: String, _ request: PageCall) {
-    (self.projection, self.request, link) = (projection, request, request.link.with("cursor", nil))
+    self.projection = projection
+    self.request = request
+    link = request.link.with("cursor", nil)
   }
 
   /// The address for what the forms have submitted; nil if the page is there already.
@@ -49,7 +51,8 @@ struct TableBrowser {
 
   func add(to view: inout View) async throws {
     let start = request.time.monotonic
-    var (side, main) = (Markup(), Markup())
+    var side = Markup()
+    var main = Markup()
     // SQL runs only when it is submitted, and the past does not change.
     var isLive = request["as_of"] == nil && request["tab"] != "sql"
     do {
@@ -171,7 +174,8 @@ struct TableBrowser {
     -> QueryOperations.Request
   {
     var query = QueryOperations.Request()
-    (query.projection, query.name) = (projection, source?.name)
+    query.projection = projection
+    query.name = source?.name
     query.parameters = (options + [("_as_of", moment?.parameter)]).compactMap { name, value in
       value.map { "\(name)=\($0)" }
     }

@@ -42,7 +42,8 @@ enum RecordPage {
     {
       let following = Markup.button(
         "Show the following records", to: list.with("from", String(max(0, address.offset))))
-      (view.status, view.body) = (404, .empty("No such record", "\(problem.detail).", action: following))
+      view.status = 404
+      view.body = .empty("No such record", "\(problem.detail).", action: following)
       return view
     }
     view.summary = "\(prose: record.description ?? "A record of the topic \(address.topic).")"
@@ -77,7 +78,9 @@ enum RecordPage {
     -> Markup
   {
     var search = SearchAPI.Request(topic: address.topic)
-    (search.partition, search.oldestFirst, search.limit) = (address.partition, isNext, 1)
+    search.partition = address.partition
+    search.oldestFirst = isNext
+    search.limit = 1
     if isNext { search.from = String(address.offset + 1) } else { search.to = String(address.offset) }
     let label = isNext ? "Next" : "Previous"
     return await request.part {

@@ -23,7 +23,8 @@ enum StripesPage {
 
   static func activity(_ redundancy: StripeAPI.Redundancy) -> Markup {
     guard let activity = redundancy.activity else { return "" }
-    let (done, total) = (redundancy.examinedStripes, redundancy.stripesToExamine)
+    let done = redundancy.examinedStripes
+    let total = redundancy.stripesToExamine
     return """
       <div class='progress'><progress aria-label='\(activity)' value='\(done)' max='\(total)'></progress>\
       <small>\(activity): at stripe \(number: done) of \(number: total)</small></div>
@@ -41,7 +42,8 @@ enum StripesPage {
     let redundancy = try await request.call(StripeOperations.redundancy, Nothing())
     func count(_ health: Health) -> Int { redundancy.stripes[health.rawValue] ?? 0 }
     let tone: Tone = redundancy.unreadableStripes > 0 ? .bad : redundancy.spareDisks == 0 ? .warning : .good
-    (view.state, view.refreshSeconds) = (.state(tone, "files \(survival(redundancy))"), 5)
+    view.state = .state(tone, "files \(survival(redundancy))")
+    view.refreshSeconds = 5
     view.actions = [request.button(IntegrityPage.repair, label: "Repair all")]
     view.body += .tiles(
       Health.allCases.reversed().map {

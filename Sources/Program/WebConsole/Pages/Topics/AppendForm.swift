@@ -13,7 +13,8 @@ enum AppendForm {
   static let action = Action("append-record", "Append a record", SearchOperations.appendEvent) {
     request, form in
     let topic = try request.required("topic")
-    (form.title, form.submit) = ("Append to \(topic)", "Append")
+    form.title = "Append to \(topic)"
+    form.submit = "Append"
     var model: SearchAPI.Details?
     if request["offset"] != nil {
       model = try await request.call(SearchOperations.record, RecordPage.address(request))
@@ -74,9 +75,9 @@ enum AppendForm {
         "value", isTombstone ? "A tombstone has no value." : "Enter a value, or append a tombstone.")
     }
     var event = SearchAPI.Event(topic: topic, value: value)
-    (event.key, event.type, event.partition) = (
-      request["key"], request["type"], try request.integer("target")
-    )
+    event.key = request["key"]
+    event.type = request["type"]
+    event.partition = try request.integer("target")
     event.headers = try (request["headers"] ?? "").split(separator: "\n").map { line in
       let parts = line.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
       guard parts.count == 2 else {
@@ -99,7 +100,8 @@ enum AppendForm {
 
   private static func field(_ index: Int, _ member: JSONObject.Member, in model: SearchAPI.Details?) -> Field
   {
-    let (name, value) = ("field\(index)", member.value)
+    let name = "field\(index)"
+    let value = member.value
     let help = model?.fields.first { $0.depth == 0 && $0.name == member.key }?.description
     switch value {
     case .bool(let isOn):

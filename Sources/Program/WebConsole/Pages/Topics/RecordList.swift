@@ -32,12 +32,15 @@ struct RecordList {
 
   private init(_ request: PageCall) throws {
     let topic = try request.required("topic")
-    (self.request, search) = (request, SearchAPI.Request(topic: topic))
-    (search.filter, search.partition) = (request["q"], try request.integer("partition"))
+    self.request = request
+    search = SearchAPI.Request(topic: topic)
+    search.filter = request["q"]
+    search.partition = try request.integer("partition")
     // Times are shown with a space, and should work when they are pasted.
     search.from = request["from"]?.split(separator: " ").joined(separator: "T")
     search.to = request["to"]?.split(separator: " ").joined(separator: "T")
-    (search.oldestFirst, search.limit) = (search.from != nil, Self.pageRows)
+    search.oldestFirst = search.from != nil
+    search.limit = Self.pageRows
     search.resume(at: request["cursor"])
 
     let base: Markup = "\(Link("topics", topic))"
@@ -122,7 +125,8 @@ struct RecordList {
   ])
 
   private func markup(_ slice: SearchAPI.Slice, of topic: TopicsPage.Usage) -> Markup {
-    var (notice, streams) = (Markup(), Markup())
+    var notice = Markup()
+    var streams = Markup()
     if let offset = search.from.flatMap({ Int64($0) }), offset < slice.firstOffset {
       let first = Markup.link("offset \(slice.firstOffset)", to: link.with("from", String(slice.firstOffset)))
       notice = .notice(
@@ -183,11 +187,11 @@ struct RecordList {
     guard parts.count == 3, let found = UInt8(parts[1]), let searched = Int(parts[2]), searched >= 0 else {
       throw FieldError("last_event_id", "last_event_id is not the ID of an event of this stream")
     }
-    var (search, progress) = (
-      search, Progress(cursor: String(parts[0]), found: Int(found), searched: searched)
-    )
+    var search = search
+    var progress = Progress(cursor: String(parts[0]), found: Int(found), searched: searched)
     let start = request.time.monotonic
-    var (rows, reported) = ([Markup](), start)
+    var rows = [Markup]()
+    var reported = start
     while progress.found < Self.pageRows {
       try Task.checkCancellation()
       search.resume(at: progress.cursor)
@@ -210,13 +214,16 @@ struct RecordList {
       try await stream.send("note", note)
       try await stream.send("rows", rows.joined(), id: progress.id)
       try await stream.send("more", more(slice))
-      (rows, reported) = ([], now)
+      rows = []
+      reported = now
     }
   }
 
   private func follow(_ stream: EventStream) async throws {
-    var (search, allowance) = (search, Self.burstRows)
-    (search.after, search.oldestFirst) = (stream.lastID, false)
+    var search = search
+    var allowance = Self.burstRows
+    search.after = stream.lastID
+    search.oldestFirst = false
     while true {
       search.limit = allowance
       let slice = try await request.call(SearchOperations.search, search)

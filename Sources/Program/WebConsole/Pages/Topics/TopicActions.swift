@@ -84,13 +84,15 @@ enum TopicActions {
   { request, form in
     form.text = try await expiry(.init(topic: request.required("topic")), request)
     form.title = "Apply the retention of \(try request.required("topic"))"
-    (form.fields, form.isDestructive) = ([.hidden("topic")], true)
+    form.fields = [.hidden("topic")]
+    form.isDestructive = true
     form.command = "log retention {topic}"
   }
 
   static let compact = Action("compact-topic", "Compact now", TopicOperations.compact) { request, form in
     form.title = "Compact \(try request.required("topic"))"
-    (form.text, form.fields) = (compaction, [.hidden("topic")])
+    form.text = compaction
+    form.fields = [.hidden("topic")]
     form.command = "log compact {topic}"
   }
 
@@ -109,7 +111,8 @@ enum TopicActions {
       return .when(
         consumers.total > 0, "<p>These consumers lose their positions in it: \(names)\(others).</p>")
     }
-    (form.fields, form.confirmation) = ([.hidden("topic")], topic.topic)
+    form.fields = [.hidden("topic")]
+    form.confirmation = topic.topic
     form.loss = (topic.id ?? topic.topic, topic.records)
     form.command = "log topic delete {topic}"
     form.done = { _ in Done("The topic \(topic.topic) has been deleted.", at: Link("topics")) }
@@ -120,7 +123,8 @@ enum TopicActions {
 
   /// Parses the fields one by one, so that an error is shown at its field.
   private static func settings(_ keys: [String], _ request: PageCall) throws -> TopicChange {
-    var (texts, change) = ([String: String](), TopicChange())
+    var texts = [String: String]()
+    var change = TopicChange()
     for setting in TopicChange.descriptions where keys.contains(setting.key) {
       texts[setting.key] = request[setting.key]
       do { change = try TopicChange(texts: texts) } catch {

@@ -136,7 +136,8 @@ enum TopicsPage {
   }
 
   private static func settings(of topic: Usage, _ request: PageCall) async -> Markup {
-    let (defaults, name) = (TopicChange(TopicSettings()).textsByKey, ["topic": topic.topic])
+    let defaults = TopicChange(TopicSettings()).textsByKey
+    let name = ["topic": topic.topic]
     var table = Table<(key: String, meaning: String, accepted: String)>("Settings")
     table.column("Setting") { "<span class='mono'>\($0.key)</span>" }
     table.column("Value") {

@@ -102,7 +102,8 @@ enum SampleData {
         order(Int64(id), by: customers[id * 3 % customers.count], of: product, quantity: 1 + id % 3))
       if id > shippingDelay { events.append(["type": "OrderShipped", "id": .integer(id - shippingDelay)]) }
     }
-    var (lines, random) = (ByteBuffer(), SystemRandomNumberGenerator())
+    var lines = ByteBuffer()
+    var random = SystemRandomNumberGenerator()
     let header = ExportHeader(
       id: UUID(version4: &random), topic: try TopicName(topic), partitions: 1, exportedAt: now.milliseconds)
     ExportLine.header(header).append(to: &lines)

@@ -45,9 +45,8 @@ enum VolumesPage {
 
   private static func copiesTable() -> Table<VolumeOperations.Volume> {
     var table = Table<VolumeOperations.Volume>("Volumes")
-    (table.search, table.empty) = (
-      "Filter by collection", .empty("No volumes", "No server has reported one.")
-    )
+    table.search = "Filter by collection"
+    table.empty = .empty("No volumes", "No server has reported one.")
     table.column("Volume", order: "volume") { link($0.volume) }
     table.column("Collection", order: "collection") { .text($0.collection) }
     table.column("Server", order: "server") { .text($0.server) }
@@ -106,7 +105,8 @@ enum VolumesPage {
     }
     var view = View(
       "Volume \(number)", summary: "Its copies and shards, as their servers have last reported them.")
-    (view.body, view.refreshSeconds) = (request.warnings, 5)
+    view.body = request.warnings
+    view.refreshSeconds = 5
     func buttons(_ actions: [Action], on server: String) -> Markup {
       let target = ["server": server, "volume": String(number)]
       return .buttons((actions + [forget]).map { request.button($0, target, style: .small) })
@@ -179,10 +179,12 @@ enum VolumesPage {
   private static let forget = Action("forget-volume-server", "Forget the server", VolumeOperations.forget) {
     request, form in
     let server = try request.required("server")
-    (form.title, form.isDestructive) = ("Forget \(server)", true)
+    form.title = "Forget \(server)"
+    form.isDestructive = true
     form.text =
       "<p>This removes a server that is out of service from the map, with all its volumes and shards. No data is deleted.</p>"
-    (form.fields, form.command) = ([.hidden("server")], "volumes forget {server}")
+    form.fields = [.hidden("server")]
+    form.command = "volumes forget {server}"
     form.done = { _ in Done("\(server) is no longer in the map.", at: Link("volumes")) }
   }
 }

@@ -32,7 +32,10 @@ struct AppendDraft {
     _ partition: PartitionID, _ input: EventInput, at time: Int64, erased: [String: Int64], in log: EventLog
   ) {
     self.erased = erased
-    (self.partition, self.input, self.time, self.log) = (partition, input, time, log)
+    self.partition = partition
+    self.input = input
+    self.time = time
+    self.log = log
   }
 
   var requestCount: Int { verdicts.count }
@@ -54,7 +57,8 @@ struct AppendDraft {
     if !input.isGuarded, let index = request.events.firstIndex(where: { $0.version != nil }) {
       return refuse(.init(.invalid, "only the keys of a guarded topic have versions", event: index))
     }
-    var (reached, numbers): ([KeyHistory: Int64], [Int64]) = ([:], [])
+    var reached: [KeyHistory: Int64] = [:]
+    var numbers: [Int64] = []
     for (index, event) in request.events.enumerated() where input.isGuarded {
       let key = KeyHistory(of: event.key)
       let version =

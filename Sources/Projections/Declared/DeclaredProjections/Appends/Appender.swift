@@ -25,7 +25,8 @@ final class Appender: @unchecked Sendable {
   private var log: EventLog { projection.context.log }
 
   init(of projection: DeclaredProjection, _ applier: TablesApplier) {
-    (self.projection, self.applier) = (projection, applier)
+    self.projection = projection
+    self.applier = applier
     applier.appends = projection.appends
   }
 

@@ -80,10 +80,9 @@ extension DeclarationRegistry {
         throw AppendRequest.Refusal(.stopped, "the projection \(projection.name) has stopped")
       }
       let topic = try context.log.topic(name)
-      let (partition, share, receipt) = (
-        try request.partition(in: topic), try request.share(of: topic.settings),
-        Receipt(of: request, salt: salt)
-      )
+      let partition = try request.partition(in: topic)
+      let share = try request.share(of: topic.settings)
+      let receipt = Receipt(of: request, salt: salt)
       return try await suspend {
         projection.appends.add(
           PendingAppend(request: request, receipt: receipt, partition: partition, share: share, waiter: $0))

@@ -27,15 +27,20 @@ final class Guard {
     _ requests: [PendingAppend], _ empty: AppendDraft, from first: Int64, _ declaration: Declaration,
     _ decoder: HandlerDecoder, _ runner: HandlerRunner
   ) {
-    (self.requests, self.empty, self.first) = (requests, empty, first)
-    (self.declaration, self.decoder, self.runner) = (declaration, decoder, runner)
+    self.requests = requests
+    self.empty = empty
+    self.first = first
+    self.declaration = declaration
+    self.decoder = decoder
+    self.runner = runner
   }
 
   /// Leaves the effects of the accepted events in the open transaction.
   func decide(in tables: Tables, for publishers: [ChangePublisher]) async throws -> (
     draft: AppendDraft, events: DecodedEvents
   ) {
-    var (accepted, tried) = ((draft: empty, events: DecodedEvents()), (draft: empty, events: DecodedEvents()))
+    var accepted = (draft: empty, events: DecodedEvents())
+    var tried = (draft: empty, events: DecodedEvents())
 
     do {
       try await runner.writer.write(to: tables) { () throws(DatabaseError) in
@@ -52,7 +57,8 @@ final class Guard {
           if let refused = try await run(tried.draft, &tried.events, in: tables) {
             window = refused - start + 1
           } else {
-            (accepted, window) = (tried, window * 2)
+            accepted = tried
+            window = window * 2
           }
         }
       }

@@ -59,7 +59,9 @@ final class PendingAppends: Sendable {
   func take() -> [PendingAppend] {
     state.withLock { state in
       state.rounds += 1
-      var (taken, share, events): ([PendingAppend], Double, Int) = ([], 0, 0)
+      var taken: [PendingAppend] = []
+      var share: Double = 0
+      var events: Int = 0
       while taken.count < Self.requestsPerRound, share <= 0.5, events < 4 * AppendRequest.eventsMaximum,
         let next = state.queue.take(1).first
       {

@@ -32,7 +32,9 @@ package struct Receipt: Equatable, Sendable {
     guard header.count <= 32 * AppendRequest.eventsMaximum else { return nil }
     let words = header.utf8Text.utf8.split(separator: UInt8(ascii: " ")).map { String(Substring($0)) }
     guard words.count >= 2, words[..<2].allSatisfy({ $0.utf8.count == Self.digestLength }) else { return nil }
-    (id, content, versions) = (words[0], words[1], words[2...].compactMap { Int64($0) })
+    id = words[0]
+    content = words[1]
+    versions = words[2...].compactMap { Int64($0) }
   }
 
   init?(in record: borrowing RecordView) {

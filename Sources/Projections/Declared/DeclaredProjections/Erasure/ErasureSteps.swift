@@ -14,7 +14,8 @@ extension ErasureStep {
     id = .random(in: 2..<1 << 53)
     topics = erased.map { topic in
       var stored = Varve_Declarations_V1_ErasedTopic()
-      (stored.topicID, stored.timeline) = (topic.id.description, topic.timeline.id.value)
+      stored.topicID = topic.id.description
+      stored.timeline = topic.timeline.id.value
       stored.endOffsets = topic.partitions.map { $0.extent().end.value }
       return stored
     }

@@ -48,7 +48,8 @@ public final class ErasureWorker: Sendable {
   private var context: DeclaredContext { registry.context }
 
   public init(_ registry: DeclarationRegistry, groupOffsets: @escaping GroupOffsets) {
-    (self.registry, self.groupOffsets) = (registry, groupOffsets)
+    self.registry = registry
+    self.groupOffsets = groupOffsets
   }
 
   public var obstacles: [String] { lastCheck.withLock { $0?.progress.obstacles ?? [] } }
@@ -131,7 +132,8 @@ public final class ErasureWorker: Sendable {
   // MARK: Tables
 
   private func removeTables(of name: ProjectionName, before revision: Int) async throws -> Bool {
-    let (models, projection) = (context.models, registry[name])
+    let models = context.models
+    let projection = registry[name]
     if let projection, let live = projection.live, live.generation.version < revision {
       return try Self.waiting(unless: projection.state.withLock { $0.build.failure })
     }
@@ -159,14 +161,17 @@ public final class ErasureWorker: Sendable {
     try await registry.recordActivations()
     await registry.changing.lock()
     defer { registry.changing.unlock() }
-    let (history, log) = (registry.history, context.log)
+    let history = registry.history
+    let log = context.log
     guard let previous = history.erasures.last, !history.hasAllErasureSteps else { return }
     let writers = previous.projections.compactMap { ProjectionName($0) }
     guard let next = nextStep.withLock({ $0 }), next.index == history.erasures.count else {
       for name in writers { guard try await hasPublished(name) else { return } }
       let topics = log.topics.filter { registry.isOutput($0.name, of: writers) }
       var step = ErasureStep(erasingIn: topics)
-      (step.keyDigest, step.actor, step.step) = (previous.keyDigest, previous.actor, previous.step + 1)
+      step.keyDigest = previous.keyDigest
+      step.actor = previous.actor
+      step.step = previous.step + 1
       step.changeTopicIds =
         previous.changeTopicIds + previous.topics(in: log).filter(\.hasChanges).map(\.id.description)
       let due = context.time.monotonic.advanced(
@@ -337,9 +342,9 @@ extension DeclarationRegistry {
     for latest in history.declared where readers.contains(latest.name) {
       var event = latest.event
       event.revision = Int32(clamping: history.nextNumber(of: latest.name))
-      (event.buildRevision, event.actor, event.timeMs) = (
-        event.revision, step.actor, context.time.wall.milliseconds
-      )
+      event.buildRevision = event.revision
+      event.actor = step.actor
+      event.timeMs = context.time.wall.milliseconds
       records.append(try event.record(of: latest.name))
     }
     try await append(records)

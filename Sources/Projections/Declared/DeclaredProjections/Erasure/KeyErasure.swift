@@ -49,7 +49,8 @@ public struct KeyErasure: Sendable {
     }
     try await registry.refresh()
     try await registry.context.awaitErasures(in: [name])
-    (self.registry, topic) = (registry, try registry.context.log.topic(name))
+    self.registry = registry
+    topic = try registry.context.log.topic(name)
     digest = ErasedRecords.digest(of: key, in: topic.id)
     isErased = { record in
       guard let own = record.key else { return false }
@@ -190,10 +191,12 @@ public struct KeyErasure: Sendable {
   private func apply(
     _ table: Relation, of source: Store, as changes: ChangeTopic, to reader: Declaration, in target: Store
   ) async throws {
-    let (trial, origin) = (try await TrialTables(reader, in: target), ChangeOrigin(at: [], generation: 0))
+    let trial = try await TrialTables(reader, in: target)
+    let origin = ChangeOrigin(at: [], generation: 0)
     let shape = SchemaShape.Table(name: table.name, columns: table.columns.map(\.name), key: table.key)
     var last: [SQLValue]?
-    var (offset, rejected) = (Int64(0), -context.decisions(about: reader.name).count)
+    var offset = Int64(0)
+    var rejected = -context.decisions(about: reader.name).count
     while true {
       let start = last.map(shape.orderValues)
       let page = try await source.change {
@@ -262,7 +265,8 @@ public struct KeyErasure: Sendable {
   /// Records the erasure, unless an earlier erasure covers all events of the key. Returns the index of the erasure's first step.
   public mutating func record(by actor: String) async throws -> Int {
     if events == 0 {
-      let (steps, ends) = (registry.history.erasures, try await endsOfTopic().topics)
+      let steps = registry.history.erasures
+      let ends = try await endsOfTopic().topics
       if let earlier = steps.lastIndex(where: { $0.step == 0 && $0.keyDigest == digest }),
         isWhole || steps[earlier].topics == ends
       {
@@ -271,7 +275,9 @@ public struct KeyErasure: Sendable {
       }
       if isWhole { throw unknownKey }
     }
-    let (request, readers, first) = (self, try await checkedReaders(), registry.history.erasures.count)
+    let request = self
+    let readers = try await checkedReaders()
+    let first = registry.history.erasures.count
     self = try await request.withTrials(of: readers[...]) { trials in
       for trial in trials { try await request.advance(trial, to: trial.reader.live?.state.positions) }
       // A guard must not take writes again before it is known whether the erasure was recorded.
@@ -296,7 +302,8 @@ public struct KeyErasure: Sendable {
     // An event that a guard accepted after the trial might depend on the erased events.
     try await Self.paused(trials[...]) {
       var step = try await endsOfTopic()
-      (step.keyDigest, step.actor) = (digest, actor)
+      step.keyDigest = digest
+      step.actor = actor
       for trial in trials { try await advance(trial) }
       try await recorded.countEvents(before: step)
       step.receiptIds = Array(recorded.receipts)

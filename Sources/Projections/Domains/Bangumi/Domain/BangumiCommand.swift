@@ -46,7 +46,10 @@ public struct Requester: Hashable, Codable, Sendable {
   public var time: Int64
 
   public init(user: Int64, allowsNSFW: Bool, address: String, time: Int64) {
-    (self.user, self.allowsNSFW, self.address, self.time) = (user, allowsNSFW, address, time)
+    self.user = user
+    self.allowsNSFW = allowsNSFW
+    self.address = address
+    self.time = time
   }
 }
 
@@ -73,8 +76,13 @@ public struct CollectionChange: Hashable, Codable, Sendable {
     type: Int64? = nil, rate: Int64? = nil, comment: String? = nil, tags: [String]? = nil,
     isPrivate: Bool? = nil, volumes: Int64? = nil, episodes: Int64? = nil
   ) {
-    (self.type, self.rate, self.comment, self.tags) = (type, rate, comment, tags)
-    (self.isPrivate, self.volumes, self.episodes) = (isPrivate, volumes, episodes)
+    self.type = type
+    self.rate = rate
+    self.comment = comment
+    self.tags = tags
+    self.isPrivate = isPrivate
+    self.volumes = volumes
+    self.episodes = episodes
   }
 
   /// The reason why no collection can be changed in this way; nil if there is none.

@@ -77,7 +77,8 @@ extension BangumiDecider {
     let before = old ?? .missing
     let type = change.type ?? old?.number(.interest_type) ?? CollectionType.inProgress
     let isNewType = old?.number(.interest_type) != type
-    let (oldRate, privacy) = (before.number(.interest_rate), privacy(after: change, of: before))
+    let oldRate = before.number(.interest_rate)
+    let privacy = privacy(after: change, of: before)
     // A planned subject cannot be rated, but a change to that type keeps an earlier rating.
     let rate = change.rate.map { type == CollectionType.planned ? 0 : $0 } ?? oldRate
 

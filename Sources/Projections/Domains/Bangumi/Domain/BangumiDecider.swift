@@ -212,7 +212,10 @@ struct SubjectSummary: Sendable {
   var isBook: Bool { type == 1 }
 
   init(_ row: Row) {
-    (id, type, isLocked) = (row.number(.subject_id), row.number(.subject_type_id), row.flag(.subject_ban))
-    (episodes, volumes) = (row.number(.field_eps), row.number(.field_volumes))
+    id = row.number(.subject_id)
+    type = row.number(.subject_type_id)
+    isLocked = row.flag(.subject_ban)
+    episodes = row.number(.field_eps)
+    volumes = row.number(.field_volumes)
   }
 }

@@ -103,7 +103,8 @@ public struct DocumentIndex: Sendable {
   /// Drops the removed documents and renumbers the others. It works in place, because a copy would double the memory.
   private mutating func compact() {
     var renumbered = [UInt32?](repeating: nil, count: ids.count)
-    var (kept, keptStarts) = ([Int](), [0])
+    var kept = [Int]()
+    var keptStarts = [0]
     var end = 0
     for old in ids.indices where !isRemoved[old] {
       renumbered[old] = UInt32(kept.count)
@@ -116,7 +117,9 @@ public struct DocumentIndex: Sendable {
       keptStarts.append(end)
     }
     names.removeLast(names.count - end)
-    (ids, fingerprints, starts) = (kept.map { ids[$0] }, kept.map { fingerprints[$0] }, keptStarts)
+    ids = kept.map { ids[$0] }
+    fingerprints = kept.map { fingerprints[$0] }
+    starts = keptStarts
     isRemoved = [Bool](repeating: false, count: kept.count)
     numbers.updateValues { values in values = kept.map { [values] in values[$0] } }
     pairs.renumber(renumbered)
@@ -184,7 +187,8 @@ public struct DocumentIndex: Sendable {
         guard let last = first.last, result < last else { return }
         first.removeLast()
       }
-      var (low, high) = (0, first.count)
+      var low = 0
+      var high = first.count
       while low < high {
         let middle = (low + high) / 2
         if first[middle] < result { low = middle + 1 } else { high = middle }
@@ -197,7 +201,8 @@ public struct DocumentIndex: Sendable {
   private func rank(
     _ document: Int, _ pattern: [UInt8], typos: Int, in names: UnsafeBufferPointer<UInt8>
   ) -> UInt32 {
-    let (start, end) = (starts[document], starts[document + 1])
+    let start = starts[document]
+    let end = starts[document + 1]
     var best: UInt32 = 3 << 24
     var next = start
     while let found = UnsafeBufferPointer(rebasing: names[next..<end]).firstOffset(of: pattern) {
@@ -250,7 +255,8 @@ public struct DocumentIndex: Sendable {
     let sorted = lists.sorted { $0.count < $1.count }
     guard var common = sorted.first else { return [] }
     for list in sorted.dropFirst() where !common.isEmpty {
-      var (kept, index) = ([UInt32](), 0)
+      var kept = [UInt32]()
+      var index = 0
       for document in common {
         // Long lists are skipped through in steps that double.
         var step = 1
@@ -351,8 +357,12 @@ enum EditDistance {
 
   private static func isAtMost(_ limit: Int, _ left: Letters, _ right: Letters) -> Bool {
     if abs(left.count - right.count) > limit { return false }
-    var (left, right) = (left, right)
-    while !left.isEmpty && left.first == right.first { (left, right) = (left.dropFirst(), right.dropFirst()) }
+    var left = left
+    var right = right
+    while !left.isEmpty && left.first == right.first {
+      left = left.dropFirst()
+      right = right.dropFirst()
+    }
     if left.isEmpty || right.isEmpty { return true }
     return limit > 0
       && (isAtMost(limit - 1, left.dropFirst(), right.dropFirst())

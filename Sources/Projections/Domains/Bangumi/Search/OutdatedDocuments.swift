@@ -4,9 +4,11 @@
 /// they take turns.
 public struct OutdatedDocuments: Sendable {
   /// Beyond these, the ids are dropped, and all rows are read again.
-  static let (editedMaximum, countedMaximum) = (10_000, 500_000)
+  static let editedMaximum = 10_000
+  static let countedMaximum = 500_000
   /// The documents of one turn.
-  static let (editedPerTurn, countedPerTurn) = (500, 20)
+  static let editedPerTurn = 500
+  static let countedPerTurn = 20
 
   private var edited: Set<Int64> = []
   private var counted: Set<Int64> = []
@@ -26,7 +28,12 @@ public struct OutdatedDocuments: Sendable {
     if edited.count > Self.editedMaximum || counted.count > Self.countedMaximum { addAll() }
   }
 
-  public mutating func addAll() { (edited, counted, queue, needsScan) = ([], [], [], true) }
+  public mutating func addAll() {
+    edited = []
+    counted = []
+    queue = []
+    needsScan = true
+  }
 
   /// Returns true if all rows have to be read again, which the caller now begins.
   public mutating func takeScan() -> Bool { exchange(&needsScan, with: false) }

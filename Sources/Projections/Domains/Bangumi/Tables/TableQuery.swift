@@ -55,7 +55,8 @@ public struct TableQuery: ExpressibleByStringInterpolation, Sendable {
 
   /// The query for the read model, with parameters.
   public var statement: (sql: String, parameters: [SQLValue]) {
-    var (sql, parameters): (String, [SQLValue]) = ("", [])
+    var sql: String = ""
+    var parameters: [SQLValue] = []
     for part in parts {
       switch part {
       case .sql(let text): sql += text

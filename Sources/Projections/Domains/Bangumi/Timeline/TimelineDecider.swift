@@ -39,7 +39,9 @@ struct TimelineDecider {
     case .update(let memo, let source, let isBatch):
       guard let (id, old) = previous else { preconditionFailure("only an existing entry is updated") }
       var entry = old
-      (entry.memo, entry.source, entry.isBatch) = (memo, source, isBatch)
+      entry.memo = memo
+      entry.source = source
+      entry.isBatch = isBatch
       record(.merged(Varve_Timeline_V1_EntryMerged(id, from: old.memo, to: entry)), (id, entry))
       return Self.obstacle(to: entry)
     }
@@ -66,9 +68,9 @@ struct TimelineDecider {
     events
       + positions.sorted { $0.key < $1.key }.map { partition, position in
         var event = Varve_Timeline_V1_MessagesProcessed()
-        (event.partition, event.nextOffset, event.latestTime) = (
-          UInt32(partition), position.next, position.time
-        )
+        event.partition = UInt32(partition)
+        event.nextOffset = position.next
+        event.latestTime = position.time
         event.topicTimeline = UInt32(clamping: position.topicTimeline)
         return NewEvent(.processed(event), about: "partition/\(partition)")
       }
@@ -145,8 +147,14 @@ struct TimelineDecider {
 extension Varve_Timeline_V1_EntryAdded {
   fileprivate init(_ id: Int64, _ entry: TimelineEntry) {
     self.init()
-    (self.id, user, category, type) = (id, entry.user, entry.category, entry.type)
-    (related, memo, source, createdAt) = (entry.related, entry.memo, entry.source, entry.createdAt)
+    self.id = id
+    user = entry.user
+    category = entry.category
+    type = entry.type
+    related = entry.related
+    memo = entry.memo
+    source = entry.source
+    createdAt = entry.createdAt
   }
 }
 
@@ -154,13 +162,18 @@ extension Varve_Timeline_V1_EntryMerged {
   /// Describes the new memo by the part in which it differs from the old one.
   fileprivate init(_ id: Int64, from memo: String, to entry: TimelineEntry) {
     self.init()
-    (self.id, source, isBatch) = (id, entry.source, entry.isBatch)
-    let (old, new) = (Array(memo.unicodeScalars), Array(entry.memo.unicodeScalars))
+    self.id = id
+    source = entry.source
+    isBatch = entry.isBatch
+    let old = Array(memo.unicodeScalars)
+    let new = Array(entry.memo.unicodeScalars)
     let shorter = min(old.count, new.count)
-    var (before, after) = (0, 0)
+    var before = 0
+    var after = 0
     while before < shorter && old[before] == new[before] { before += 1 }
     while before + after < shorter && old[old.count - 1 - after] == new[new.count - 1 - after] { after += 1 }
-    (keptBefore, resumedAt) = (Int64(before), Int64(old.count - after))
+    keptBefore = Int64(before)
+    resumedAt = Int64(old.count - after)
     text = String(String.UnicodeScalarView(new[before..<new.count - after]))
   }
 }

@@ -103,7 +103,10 @@ public struct TimelineRules: Sendable {
           ("collect_comment", .string(HTMLText.escape(comment))), ("collect_rate", .integer(rate)),
         ]))
     case .clearedComment(let subject):
-      (category, type, related, memo) = (3, 0, "", .clearedComment(subject: subject))
+      category = 3
+      type = 0
+      related = ""
+      memo = .clearedComment(subject: subject)
     case .episode(let subject, let subjectType, let id, let status):
       guard (1...3).contains(status) else { throw .invalid("episode status \(status)") }
       category = 4
@@ -132,23 +135,45 @@ public struct TimelineRules: Sendable {
       category = 1
       self.type = type
       switch type {
-      case 0, 1: (related, memo) = ("\(id)", .text(""))
-      case 2: (related, memo) = ("\(id)", .item(id: id, json: Self.json([("uid", .integer(id))])))
-      case 3, 4: (related, memo) = ("\(id)", .item(id: id, json: Self.json([("grp_id", .integer(id))])))
-      case 5: (related, memo) = ("\(id)", .item(id: id, json: Self.json([("eden_id", .integer(id))])))
+      case 0, 1:
+        related = "\(id)"
+        memo = .text("")
+      case 2:
+        related = "\(id)"
+        memo = .item(id: id, json: Self.json([("uid", .integer(id))]))
+      case 3, 4:
+        related = "\(id)"
+        memo = .item(id: id, json: Self.json([("grp_id", .integer(id))]))
+      case 5:
+        related = "\(id)"
+        memo = .item(id: id, json: Self.json([("eden_id", .integer(id))]))
       default: throw .invalid("daily type \(type)")
       }
     case .wiki(let subject, let subjectType):
-      (category, type, related) = (2, subjectType, "\(subject)")
+      category = 2
+      type = subjectType
+      related = "\(subject)"
       memo = .text(Self.json([("subject_id", .integer(subject))]))
-    case .signature(let text): (category, type, related, memo) = (5, 0, "", .text(text))
-    case .post(let text): (category, type, related, memo) = (5, 1, "", .text(text))
+    case .signature(let text):
+      category = 5
+      type = 0
+      related = ""
+      memo = .text(text)
+    case .post(let text):
+      category = 5
+      type = 1
+      related = ""
+      memo = .text(text)
     case .nickname(let before, let after):
-      (category, type, related) = (5, 2, "")
+      category = 5
+      type = 2
+      related = ""
       memo = .text(
         Self.json([("before", .string(HTMLText.escape(before))), ("after", .string(HTMLText.escape(after)))]))
     case .mono(let category, let type, let id, let name):
-      (self.category, self.type, related) = (8, type, "\(id)")
+      self.category = 8
+      self.type = type
+      related = "\(id)"
       memo = .item(
         id: id, json: Self.json([("cat", .integer(category)), ("id", .integer(id)), ("name", .string(name))]))
     }

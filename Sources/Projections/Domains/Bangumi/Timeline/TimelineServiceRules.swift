@@ -18,7 +18,8 @@ public struct TimelineServiceRules: Sendable {
     self.action = action
     switch action.kind {
     case .subject(let id, let subjectType, let collection, let collectionID, let rate, let comment):
-      (category, subject) = (3, id)
+      category = 3
+      subject = id
       type = try TimelineRules.collectionType(collection, subjectType: subjectType)
       memo = .array([
         PHPValue.Member(.text("collect_comment"), .text(HTMLText.escape(comment, apostrophe: "&#x27;"))),
@@ -27,11 +28,15 @@ public struct TimelineServiceRules: Sendable {
         PHPValue.Member(.text("collect_id"), .integer(collectionID)),
       ])
     case .episode(let subject, let subjectType, let id, let status):
-      (category, type, self.subject) = (4, status, subject)
+      category = 4
+      type = status
+      self.subject = subject
       memo = Self.progress(subject, subjectType, episode: id)
     case .progress(
       let subject, let subjectType, let episodes, let volumes, let episodesUpdate, let volumesUpdate):
-      (category, type, self.subject) = (4, 0, subject)
+      category = 4
+      type = 0
+      self.subject = subject
       func total(_ number: Int64) -> PHPValue { .text(number == 0 ? "??" : "\(number)") }
       memo = Self.progress(
         subject, subjectType, volumes: (volumesUpdate, total(volumes)),

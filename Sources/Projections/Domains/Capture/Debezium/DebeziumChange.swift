@@ -27,9 +27,8 @@ public struct DebeziumChange: Sendable {
   /// Nil for messages that are no changes, such as tombstones.
   public init?(key: ByteBuffer?, value: ByteBuffer?) throws(Failure) {
     guard let value, !value.isEmpty else { return nil }
-    let (message, key) = (
-      try Self.parse(value), try key.map { bytes throws(Failure) in try Self.parse(bytes) }
-    )
+    let message = try Self.parse(value)
+    let key = try key.map { bytes throws(Failure) in try Self.parse(bytes) }
     let payload = message["payload"] ?? message
     guard case .object = payload, let source = payload["source"], let operation = payload["op"]?.string else {
       throw Failure(reason: "no members source and op")
@@ -45,9 +44,11 @@ public struct DebeziumChange: Sendable {
       throw Failure(reason: "a name has \(CombiningMarks.excess)")
     }
     guard let database = source["db"]?.string, let table = source["table"]?.string else { return nil }
-    (self.database, self.table) = (database, table)
+    self.database = database
+    self.table = table
     isTruncation = operation == "t"
-    (before, after) = (payload["before"]?.object, payload["after"]?.object)
+    before = payload["before"]?.object
+    after = payload["after"]?.object
     if before == nil && after == nil && !isTruncation { return nil }
     self.key = (key?["payload"] ?? key)?.object?.members.map(\.key) ?? []
     schema = Self.schema(message["schema"])
@@ -185,22 +186,36 @@ extension Varve_Canal_V1_Column {
     let kind = schema["name"]?.string ?? ""
     switch kind {
     case "io.debezium.time.Date": type = "date"
-    case "io.debezium.time.Timestamp": (type, size) = ("datetime", 3)
-    case "io.debezium.time.MicroTimestamp": (type, size) = ("datetime", 6)
-    case "io.debezium.time.ZonedTimestamp": (type, size) = ("timestamp", 6)
-    case "io.debezium.time.MicroTime": (type, size) = ("time", 6)
+    case "io.debezium.time.Timestamp":
+      type = "datetime"
+      size = 3
+    case "io.debezium.time.MicroTimestamp":
+      type = "datetime"
+      size = 6
+    case "io.debezium.time.ZonedTimestamp":
+      type = "timestamp"
+      size = 6
+    case "io.debezium.time.MicroTime":
+      type = "time"
+      size = 6
     case "io.debezium.time.Year": type = "year"
     case "io.debezium.data.Json": type = "json"
-    case "io.debezium.data.Bits": (type, size) = ("bit", parameter("length"))
+    case "io.debezium.data.Bits":
+      type = "bit"
+      size = parameter("length")
     case "io.debezium.data.Enum", "io.debezium.data.EnumSet":
       type = kind.hasSuffix("Set") ? "set" : "enum"
       labels = (schema["parameters"]?["allowed"]?.string ?? "").split(separator: ",").map(String.init)
     case "org.apache.kafka.connect.data.Decimal":
-      (type, size, decimals) = ("decimal", parameter("connect.decimal.precision"), parameter("scale"))
+      type = "decimal"
+      size = parameter("connect.decimal.precision")
+      decimals = parameter("scale")
     case _ where kind.hasPrefix("io.debezium.data.geometry."): type = "geometry"
     default:
       switch schema["type"]?.string {
-      case "boolean": (type, size) = ("bit", 1)
+      case "boolean":
+        type = "bit"
+        size = 1
       case "int8", "int16": type = "smallint"
       case "int32": type = "int"
       case "int64": type = "bigint"

@@ -56,7 +56,8 @@ public struct DebeziumEncoder: Sendable {
 
   /// - Parameter now: the time of the message, in microseconds since 1970.
   public func messages(for change: CapturedChange, now: Int64) throws(CBORError) -> [DebeziumMessage] {
-    let (before, after) = (try change.before(), try change.after())
+    let before = try change.before()
+    let after = try change.after()
     let keyColumns = change.table.columns.indices.filter { change.table.columns[$0].keyPosition > 0 }
       .sorted { change.table.columns[$0].keyPosition < change.table.columns[$1].keyPosition }
     func key(_ row: [ColumnValue]) -> ByteBuffer? {

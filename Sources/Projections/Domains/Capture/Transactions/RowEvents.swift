@@ -54,7 +54,9 @@ public struct RowEvents {
   public mutating func append(_ messages: [RowWrites.QueuedMessage]) {
     for message in messages {
       var event = Varve_Canal_V1_MessageQueued()
-      (event.topic, event.key, event.value) = (message.topic, message.key, message.value)
+      event.topic = message.topic
+      event.key = message.key
+      event.value = message.value
       events.append(.messageQueued(event))
     }
   }

@@ -53,7 +53,8 @@ extension TableReader {
     }
     let explain = DialectSQL(
       sqlite: "EXPLAIN QUERY PLAN \(statement.sql.sqlite)", postgres: "EXPLAIN \(statement.sql.postgres)")
-    var (scans, subqueries) = (Set<String>(), Set(["CONSTANT"]))
+    var scans = Set<String>()
+    var subqueries = Set(["CONSTANT"])
     try await stream(explain, statement.parameters.map(\.type.example)) { row in
       guard case .text(let line)? = row.last else { return }
       let words = line.split(separator: " ").map { String($0.filter { $0 != "\"" }) }
@@ -111,7 +112,8 @@ extension SQLiteConnection {
       if bytes < TableReader.batchBytes { continue }
       if let interruption = fence.interruption() { throw interruption }
       guard try await body(batch) else { return }
-      (batch, bytes) = ([], 0)
+      batch = []
+      bytes = 0
     }
     if !batch.isEmpty { _ = try await body(batch) }
   }
@@ -122,7 +124,8 @@ extension SQLiteStatement {
   /// refer to one long value.
   fileprivate func row(within memory: inout StatementMemory) throws(DatabaseError) -> [SQLValue] {
     let count = Int(sqlite3_data_count(pointer))
-    var (row, bytes) = ([SQLValue](), 0)
+    var row = [SQLValue]()
+    var bytes = 0
     row.reserveCapacity(count)
     for index in 0..<count {
       let value = try column(index)

@@ -37,7 +37,8 @@ public final class EventWriter {
           checked.sql.sqlite += " RETURNING +" + columns.joined(separator: ", +")
         }
       }
-      (self.checked, self.observed) = (checked, observed)
+      self.checked = checked
+      self.observed = observed
       postgres = .checked(StatementText(checked.sql.postgres))
       key = observed?.key.compactMap { name in observed?.columns.firstIndex { $0.name == name } } ?? []
     }
@@ -100,7 +101,8 @@ public final class EventWriter {
     async throws(DatabaseError)
   {
     precondition(sqlite == nil && postgres == nil, "a writer serves one transaction at a time")
-    (changes, hasDroppedChanges) = ([], false)
+    changes = []
+    hasDroppedChanges = false
     restore(Totals())
     switch tables.writer.session {
     case .sqlite(let connection): try await write(to: connection, body)
@@ -156,7 +158,8 @@ public final class EventWriter {
         // After a failure the server skips everything up to the next sync.
         try postgres.sendSync()
         try await postgres.readReplies(downTo: 0)
-        (postgres.failure, pending) = (nil, [])
+        postgres.failure = nil
+        pending = []
       }
       try control("ROLLBACK TO varve_attempt")
       restore(before)
@@ -181,11 +184,16 @@ public final class EventWriter {
 
   private func restore(_ totals: Totals) {
     changes.removeLast(max(0, changes.count - totals.changes))
-    (changeBytes, changedRows, unmatchedUpdates) = (
-      totals.changeBytes, totals.changedRows, totals.unmatchedUpdates
-    )
-    (beforeEvent, rowsOfEvent, firstChange) = (totals, 0, changes.count)
-    (failedEvent, failedStatement, failureDetail, rowFailure) = (nil, nil, nil, nil)
+    changeBytes = totals.changeBytes
+    changedRows = totals.changedRows
+    unmatchedUpdates = totals.unmatchedUpdates
+    beforeEvent = totals
+    rowsOfEvent = 0
+    firstChange = changes.count
+    failedEvent = nil
+    failedStatement = nil
+    failureDetail = nil
+    rowFailure = nil
   }
 
   private func control(_ sql: StaticString) throws(DatabaseError) {
@@ -196,7 +204,10 @@ public final class EventWriter {
   // MARK: Results
 
   private func begin(_ statement: Int, of event: Int) {
-    if event != current.event { (rowsOfEvent, beforeEvent) = (0, totals) }
+    if event != current.event {
+      beforeEvent = totals
+      rowsOfEvent = 0
+    }
     current = (event, statement)
   }
 
@@ -212,7 +223,9 @@ public final class EventWriter {
     row.normalizeReals(of: table.columns)
     changeBytes += row.memoryBytes
     if changeBytes > limits.changeBytesMaximum {
-      (changes, firstChange, hasDroppedChanges) = ([], 0, true)
+      changes = []
+      firstChange = 0
+      hasDroppedChanges = true
       return
     }
     let isDeletion = statements[current.statement].checked.write?.kind == .delete
@@ -230,7 +243,8 @@ public final class EventWriter {
     if changes.count - firstChange > 1 {
       let key = statements[current.statement].key
       let sorted = changes[firstChange...].sorted { left, right in
-        let (left, right) = (left.change.row, right.change.row)
+        let left = left.change.row
+        let right = right.change.row
         return key.first { left[$0] != right[$0] }.map { left[$0].precedes(right[$0]) } ?? false
       }
       changes.replaceSubrange(firstChange..., with: sorted)
@@ -240,7 +254,8 @@ public final class EventWriter {
 
   private func fail(_ error: DatabaseError, constraint: String? = nil) -> DatabaseError {
     failedConstraint = nil
-    (failedEvent, failedStatement) = (current.event, current.statement)
+    failedEvent = current.event
+    failedStatement = current.statement
     if error.isOutOfSpace, sqlite?.isDiskFull == false {
       return .exceeded(.size(bytes: limits.sizeBytesMaximum))
     }
@@ -274,7 +289,8 @@ public final class EventWriter {
       sqlite3_preupdate_hook(database, nil, nil)
       // A connection cannot be closed while its statements are referenced.
       for index in prepared.indices { prepared[index] = nil }
-      (sqlite, fence) = (nil, nil)
+      sqlite = nil
+      fence = nil
     }
     if statements.contains(where: { $0.observed != nil }) {
       sqlite3_preupdate_hook(
@@ -315,8 +331,13 @@ public final class EventWriter {
   private func write(to connection: PostgresConnection, _ body: () async throws(DatabaseError) -> Void)
     async throws(DatabaseError)
   {
-    (postgres, connection.eventWriter) = (connection, self)
-    defer { (postgres, connection.eventWriter, pending) = (nil, nil, []) }
+    postgres = connection
+    connection.eventWriter = self
+    defer {
+      postgres = nil
+      connection.eventWriter = nil
+      pending = []
+    }
     try connection.limitStatements(to: limits.statementTimeout)
     // The first runs of a statement would be planned with their values. Expressions on those values can
     // overflow during planning although no row needs them, so the same event could be rejected live and

@@ -16,7 +16,8 @@ public final class RegularExpression {
   private static let bytesMaximum = 300
   /// Limits on anchors and on the nesting of groups. PostgreSQL's work to compile a pattern grows
   /// exponentially with both.
-  private static let (anchorsMaximum, depthMaximum) = (6, 3)
+  private static let anchorsMaximum = 6
+  private static let depthMaximum = 3
 
   private var unparsed: ArraySlice<Unicode.Scalar>
   private var positions: [(ranges: Ranges, isNegated: Bool, next: Positions)] = []
@@ -41,10 +42,14 @@ public final class RegularExpression {
 
   /// Returns true if any part of a UTF-8 string matches, and nil once `mayContinue` has returned false.
   public func matches(_ text: UnsafeRawBufferPointer, while mayContinue: () -> Bool) -> Bool? {
-    var (bytes, decoder, count) = (text.makeIterator(), UTF8(), 0)
-    var (expected, isFound) = (whole.first, whole.matchesEmpty)
+    var bytes = text.makeIterator()
+    var decoder = UTF8()
+    var count = 0
+    var expected = whole.first
+    var isFound = whole.matchesEmpty
     func advance(from candidates: Positions, over character: UInt32?) -> Positions {
-      var (remaining, next) = (candidates, whole.first)
+      var remaining = candidates
+      var next = whole.first
       while remaining != 0 {
         let index = remaining.trailingZeroBitCount
         remaining &= remaining - 1
@@ -105,7 +110,8 @@ public final class RegularExpression {
   }
 
   private func repetition() throws(SourceError) -> Part {
-    let (source, anchorsBefore) = (unparsed, anchors)
+    let source = unparsed
+    let anchorsBefore = anchors
     var copy = try atom()
     guard let (least, most) = try counts() else { return copy }
     // PostgreSQL can take exponential time to compile such loops.
@@ -156,7 +162,8 @@ public final class RegularExpression {
       throw error("has more than \(Positions.bitWidth) characters and classes once its counts are expanded")
     }
     let position = Positions(1) << positions.count
-    var (ranges, isNegated) = (Ranges(), false)
+    var ranges = Ranges()
+    var isNegated = false
     if take("^") {
       anchors.start |= position
     } else if take("$") {

@@ -53,7 +53,8 @@ final class SQLiteFence {
 
   /// The fence must live as long as the handle is used.
   init(of handle: SQLiteHandle, cacheBytes: Int) throws(DatabaseError) {
-    (database, self.cacheBytes) = (handle.pointer, cacheBytes)
+    database = handle.pointer
+    self.cacheBytes = cacheBytes
     let fence = Unmanaged.passUnretained(self).toOpaque()
     budget.initialize(
       to: csqlite_budget(
@@ -157,7 +158,9 @@ final class SQLiteFence {
 
   /// Gives the next statement its time and memory, until `end`.
   func begin(timeout: Duration, for account: StatementMemory.Account) {
-    (self.timeout, deadline, memory) = (timeout, nil, StatementMemory(of: account))
+    self.timeout = timeout
+    deadline = nil
+    memory = StatementMemory(of: account)
     budget.pointee.bytes = cacheBytes + StatementMemory.uncountedBytes
   }
 

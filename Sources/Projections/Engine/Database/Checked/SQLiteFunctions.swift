@@ -66,7 +66,8 @@ enum SQLiteFunctions {
     if sqlite3_value_type(values?[0]) == SQLITE_NULL || sqlite3_value_type(values?[1]) == SQLITE_NULL {
       return
     }
-    let (left, right) = (sqlite3_value_double(values?[0]), sqlite3_value_double(values?[1]))
+    let left = sqlite3_value_double(values?[0])
+    let right = sqlite3_value_double(values?[1])
     guard let result = operation(left, right) else { return }
     guard result.isFinite, result != 0 || left == 0 || right == 0 else {
       return sqlite3_result_error(context, overflow, -1)
@@ -122,7 +123,8 @@ enum SQLiteFunctions {
   }
 
   private static func finish(_ result: OpaquePointer?, in context: OpaquePointer?) {
-    let (code, count) = (sqlite3_str_errcode(result), sqlite3_str_length(result))
+    let code = sqlite3_str_errcode(result)
+    let count = sqlite3_str_length(result)
     if let built = sqlite3_str_finish(result) {
       sqlite3_result_text(context, built, count, sqlite3_free)
     } else {
@@ -133,7 +135,10 @@ enum SQLiteFunctions {
 
   private static func trim(_ context: OpaquePointer?, _ values: Arguments?, start: Bool, end: Bool) {
     guard let text = bytes(of: values?[0]), let characters = bytes(of: values?[1]) else { return }
-    var (low, high, steps, isInTime) = (0, text.count, 0, true)
+    var low = 0
+    var high = text.count
+    var steps = 0
+    var isInTime = true
     // In UTF-8, the bytes of a character occur only where that character does.
     func isTrimmed(_ character: Range<Int>) -> Bool {
       if steps % 4096 == 0 { isInTime = mayRun(context) }
@@ -203,7 +208,8 @@ enum SQLiteFunctions {
     guard mayRun(context), let text = sqlite3_value_text(values?[0]),
       let pattern = sqlite3_value_text(values?[1])
     else { return }
-    let (textBytes, patternBytes) = (sqlite3_value_bytes(values?[0]), sqlite3_value_bytes(values?[1]))
+    let textBytes = sqlite3_value_bytes(values?[0])
+    let patternBytes = sqlite3_value_bytes(values?[1])
     guard Int(textBytes) * Int(patternBytes) <= CheckedStatement.searchStepsMaximum,
       patternBytes <= sqlite3_limit(sqlite3_context_db_handle(context), SQLITE_LIMIT_LIKE_PATTERN_LENGTH, -1)
     else { return sqlite3_result_error_toobig(context) }
@@ -228,7 +234,8 @@ enum SQLiteFunctions {
   /// statement.
   fileprivate static func bytes(of value: OpaquePointer?) -> UnsafeRawBufferPointer? {
     if sqlite3_value_type(value) == SQLITE_NULL { return nil }
-    let (start, count) = (sqlite3_value_blob(value), Int(sqlite3_value_bytes(value)))
+    let start = sqlite3_value_blob(value)
+    let count = Int(sqlite3_value_bytes(value))
     return start == nil && count > 0 ? nil : UnsafeRawBufferPointer(start: start, count: count)
   }
 }

@@ -47,13 +47,19 @@ struct StatementMemory {
     try reserve(workBytes: workBytes, rowBytes: bytes)
   }
 
-  mutating func release() { (reservation, workBytes, rowBytes) = (nil, 0, 0) }
+  mutating func release() {
+    reservation = nil
+    workBytes = 0
+    rowBytes = 0
+  }
 
   private mutating func reserve(workBytes: Int, rowBytes: Int) throws(DatabaseError) {
     let user = if case .client(let name) = account { "client \(name ?? "")" } else { "events" }
     let held = reservation ?? MemoryBudget.Reservation(Self.budget, user: user)
     guard held.tryResize(to: workBytes + Self.copiesOfRow * rowBytes) else { throw .memoryIsInUse }
-    (reservation, self.workBytes, self.rowBytes) = (held, workBytes, rowBytes)
+    reservation = held
+    self.workBytes = workBytes
+    self.rowBytes = rowBytes
   }
 }
 

@@ -679,7 +679,8 @@ struct PendingReplies {
 
   mutating func removeAll() {
     ring.removeAll()
-    (head, bytes) = (0, 0)
+    head = 0
+    bytes = 0
   }
 }
 

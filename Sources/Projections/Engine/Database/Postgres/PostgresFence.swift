@@ -17,7 +17,9 @@ public struct PostgresFence: Hashable, Sendable {
   ///   - schema: the schema for the table with the epoch.
   ///   - cluster: the ID of the cluster. A new cluster on the same tables counts its epochs from the start.
   public init(schema: String, cluster: String, epoch: Int32) {
-    (self.schema, self.cluster, self.epoch) = (schema, cluster, Int64(epoch))
+    self.schema = schema
+    self.cluster = cluster
+    self.epoch = Int64(epoch)
   }
 
   private var table: String { "\(Store.quoted(schema, by: "\"")).varve_leaders" }
@@ -87,8 +89,10 @@ extension PostgresSettings {
     every interval: Duration, timeout: Duration, on loop: EventLoop, report: (DatabaseError?) -> Void
   ) async {
     var settings = self
-    (settings.fence, settings.connectTimeout) = (nil, timeout * 2)
-    (settings.statementTimeout, settings.answerTimeout) = (timeout, timeout * 2)
+    settings.fence = nil
+    settings.connectTimeout = timeout * 2
+    settings.statementTimeout = timeout
+    settings.answerTimeout = timeout * 2
     func pause() async -> Bool { (try? await loop.sleep(for: interval)) != nil }
     repeat {
       do throws(DatabaseError) {

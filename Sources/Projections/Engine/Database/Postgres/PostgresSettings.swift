@@ -98,7 +98,8 @@ public struct PostgresSettings: Sendable {
     }
     if parameters["port", default: ""].isEmpty { parameters["port"] = "5432" }
     // Before version 16, libpq withholds the user's certificate and Kerberos ticket only if it cannot find them.
-    (parameters["sslcert"], parameters["krbsrvname"]) = ("/dev/null/none", "none")
+    parameters["sslcert"] = "/dev/null/none"
+    parameters["krbsrvname"] = "none"
     requiresPassword = true
   }
 

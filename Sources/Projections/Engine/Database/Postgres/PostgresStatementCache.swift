@@ -6,7 +6,10 @@ struct StatementText: Hashable {
   let sql: String
   private let hash: Int
 
-  init(_ sql: String) { (self.sql, hash) = (sql, sql.hashValue) }
+  init(_ sql: String) {
+    self.sql = sql
+    hash = sql.hashValue
+  }
 
   static func == (left: Self, right: Self) -> Bool { left.sql.hasSameBytes(as: right.sql) }
   func hash(into hasher: inout Hasher) { hasher.combine(hash) }

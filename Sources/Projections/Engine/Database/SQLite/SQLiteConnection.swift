@@ -590,7 +590,8 @@ extension SQLiteConnection {
       case .restart: SQLITE_CHECKPOINT_RESTART
       case .truncate: SQLITE_CHECKPOINT_TRUNCATE
       }
-    var (journal, copied) = (Int32(0), Int32(0))
+    var journal = Int32(0)
+    var copied = Int32(0)
     let code = sqlite3_wal_checkpoint_v2(handle.pointer, nil, flag, &journal, &copied)
     guard code == SQLITE_OK else { throw handle.error(code, sql: "PRAGMA wal_checkpoint") }
     return Checkpoint(journalPages: Int(max(journal, 0)), copiedPages: Int(max(copied, 0)))

@@ -331,7 +331,8 @@ extension SQLiteStatement {
   }
 
   private func bind(text: UnsafeRawBufferPointer, at index: Int) -> Int32 {
-    let (position, encoding) = (Int32(index + 1), UInt8(SQLITE_UTF8))
+    let position = Int32(index + 1)
+    let encoding = UInt8(SQLITE_UTF8)
     guard let base = text.baseAddress, !text.isEmpty else {
       // A null pointer would bind NULL.
       return sqlite3_bind_text64(
@@ -393,7 +394,8 @@ public struct SQLiteRow: ~Copyable {
   /// Returns the bytes of a column by its index from 0, in SQLite's memory; nil for NULL.
   @_lifetime(borrow self)
   public func bytes(at index: Int) -> RawSpan? {
-    let (pointer, column) = (statement.pointer, Int32(index))
+    let pointer = statement.pointer
+    let column = Int32(index)
     if sqlite3_column_type(pointer, column) == SQLITE_NULL { return nil }
     // An empty blob has a null pointer.
     guard let base = sqlite3_column_blob(pointer, column) else { return RawSpan() }

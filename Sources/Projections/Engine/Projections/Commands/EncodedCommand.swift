@@ -23,7 +23,8 @@ package struct EncodedCommand {
     provenance: Provenance, at now: Int64
   ) throws(ProtobufError) {
     let encodedReply = id == nil ? nil : try reply.serializedBytes()
-    var (encoded, bytes): ([Record], Int) = ([], 0)
+    var encoded: [Record] = []
+    var bytes: Int = 0
     encoded.reserveCapacity(max(1, events.count))
     if events.isEmpty {
       let nothing = Varve_Projections_V1_CommandAnswered()

@@ -19,7 +19,9 @@ final class SharedPositions: Sendable {
 
   init(of projection: any Projection, _ partitions: [PartitionID], in store: Store, time: any TimeSource) {
     self.projection = projection
-    (self.partitions, self.store, self.time) = (partitions, store, time)
+    self.partitions = partitions
+    self.store = store
+    self.time = time
   }
 
   /// Waits up to `patience` for the tables to reach an offset, and returns the offset that they have reached.

@@ -23,7 +23,8 @@ extension EventLog {
   /// this when it opens a projection. In a cluster it does nothing until the node leads.
   public func prepareTopic(of projection: some Projection) async throws(EngineError) {
     if replicated?.acceptsAppends == false { return }
-    let (name, needed) = (projection.topic, projection.topicSettings)
+    let name = projection.topic
+    let needed = projection.topicSettings
     let current: TopicSettings
     do {
       guard hasTopic(name) else { return try await addTopic(name, needed) }

@@ -153,7 +153,10 @@ public struct EventBatch<Event: Sendable>: Sendable {
     events.removeAll(keepingCapacity: true)
     positions.removeAll(keepingCapacity: true)
     engineRecords.removeAll(keepingCapacity: true)
-    (first, next, failure, gap) = (offset, offset, nil, nil)
+    first = offset
+    next = offset
+    failure = nil
+    gap = nil
   }
 
   /// Adds an engine record after the events so far.
@@ -161,7 +164,8 @@ public struct EventBatch<Event: Sendable>: Sendable {
 
   /// Returns the index of the first event at or after an offset.
   func index(of offset: Int64) -> Int {
-    var (low, high) = (0, positions.count)
+    var low = 0
+    var high = positions.count
     while low < high {
       let middle = (low + high) / 2
       if positions[middle].offset < offset { low = middle + 1 } else { high = middle }

@@ -143,7 +143,8 @@ public struct Baseline: Sendable {
     async throws
   {
     var records = try BaselineRecords(of: topic, in: source)
-    var (decoder, count) = (RowDecoder(columns: table.columns.count), Int64(0))
+    var decoder = RowDecoder(columns: table.columns.count)
+    var count = Int64(0)
     for offset in stride(from: table.firstRecord, to: table.endRecord, by: 1) {
       if Task.isCancelled { throw LogError.cancelled }
       guard case .rows(let piece) = try await records.read(offset) else { break }
@@ -162,7 +163,8 @@ public struct Baseline: Sendable {
   /// Fills an empty store in one transaction. The tables get the schema of the release that wrote the
   /// baseline, so the caller runs the later migrations.
   func restore(_ projection: some Projection, into store: Store) async throws(EngineError) {
-    let (part, migrations) = (try part(of: projection.name), projection.schema.migrations)
+    let part = try part(of: projection.name)
+    let migrations = projection.schema.migrations
     guard part.version <= projection.version, part.migrations <= migrations.count else {
       throw .baselineVersion(projection.name, reason: "was written by a newer release: upgrade this program")
     }
@@ -245,7 +247,8 @@ struct BaselineRecords {
   private var next: Int64 = 0
 
   init(of topic: TopicName, in source: any EventSource) throws(EngineError) {
-    (self.topic, self.source) = (topic, source)
+    self.topic = topic
+    self.source = source
     do { partition = PartitionID(try topic.baselines, 0) } catch { throw .log(error) }
     reader = EventBatchReader(partition, of: source, gaps: .passAll)
   }

@@ -127,20 +127,24 @@ struct BaselineWriter {
     let positions = try await EngineTables.positions(of: events.partitions.map(\.id), tables)
     try await source.awaitEnds(positions)
     var part = Part(positions: positions, time: try await time(before: positions))
-    (part.contents.name, part.contents.version) = (projection.name.text, UInt32(projection.version))
+    part.contents.name = projection.name.text
+    part.contents.version = UInt32(projection.version)
     part.contents.migrations = UInt32(projection.schema.migrations.count)
     let created = try await projection.restorableTables(reading: tables).map(\.shape)
     for shape in try Verification.shape(of: projection).tables + created
     where try await tables.hasTable(shape.name) {
       let digest = try await tables.digest(of: shape)
       var table = Varve_Projections_V1_BaselineTable()
-      (table.name, table.columns, table.rows) = (shape.name, shape.columns, Int64(digest.rows))
+      table.name = shape.name
+      table.columns = shape.columns
+      table.rows = Int64(digest.rows)
       table.firstRecord = records.nextOffset.value
       var encoder = RowEncoder(shape)
       while var page = try await encoder.nextPage(in: tables) {
         while !page.isEmpty {
           var piece = Varve_Projections_V1_BaselineRows()
-          (piece.previous, piece.data) = (previous, page.split(min(page.count, Self.recordBytes)))
+          piece.previous = previous
+          piece.data = page.split(min(page.count, Self.recordBytes))
           try await append(piece, at: part.time)
         }
       }
@@ -181,9 +185,9 @@ struct BaselineWriter {
   /// written, and replaying the later events on them must give the tables in use.
   private func complete(_ parts: [Part]) async throws {
     var contents = Varve_Projections_V1_BaselineCompleted()
-    (contents.offsets, contents.timeMs, contents.projections) = (
-      parts[0].positions.tokens.map(\.next.value), parts[0].time, parts.map(\.contents)
-    )
+    contents.offsets = parts[0].positions.tokens.map(\.next.value)
+    contents.timeMs = parts[0].time
+    contents.projections = parts.map(\.contents)
     let baseline = Baseline(topic: events.name, source: source, contents: contents)
     for projection in try projections() {
       try await models.withScratchTables(of: projection.name, on: loop) { store in

@@ -45,7 +45,10 @@ public struct HistoryTrimmer: Sendable {
     of topic: TopicName, to limit: HistoryLimit, in log: EventLog, engine: ProjectionEngine,
     projections: @escaping @Sendable () throws -> [any Projection]
   ) {
-    (self.topic, self.limit, self.log, self.engine) = (topic, limit, log, engine)
+    self.topic = topic
+    self.limit = limit
+    self.log = log
+    self.engine = engine
     self.projections = projections
   }
 
@@ -63,7 +66,8 @@ public struct HistoryTrimmer: Sendable {
 
   private func firstOffset(of id: PartitionID, youngerThan age: Duration) async throws -> LogOffset {
     let time = engine.time.earliest.milliseconds - Int64(age / .milliseconds(1))
-    let (key, now) = (LogMoment.Key(try log.topic(topic).id, id.index), engine.time.wall.milliseconds)
+    let key = LogMoment.Key(try log.topic(topic).id, id.index)
+    let now = engine.time.wall.milliseconds
     let recorded = try await log.withMoments { $0.end(of: key, surelyBefore: time, now: now) }
     // As in a replay, the times of the events refine the cut, which may be coarse.
     return max(recorded, try await log.events.offset(notBefore: max(0, time), in: id))
@@ -101,9 +105,11 @@ public struct HistoryTrimmer: Sendable {
       overdue.append(id)
     }
     if overdue.isEmpty { return nil }
-    var (expired, allowed) = (start, start)
+    var expired = start
+    var allowed = start
     for events in partitions {
-      let (id, young) = (events.id, try await firstOffset(of: events.id, youngerThan: limit.age))
+      let id = events.id
+      let young = try await firstOffset(of: events.id, youngerThan: limit.age)
       let needed = try readers(of: id).map(\.position).reduce(young, min)
       expired[id] = max(start[id, default: 0], events.segmentStart(of: young).value)
       allowed[id] = max(start[id, default: 0], events.segmentStart(of: needed).value)

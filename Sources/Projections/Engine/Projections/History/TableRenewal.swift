@@ -20,7 +20,8 @@ extension ProjectionEngine {
   public func renewTables(of projection: some Projection, from start: Positions, on loop: EventLoop)
     async throws -> Bool
   {
-    let (name, topic) = (projection.name, projection.topic)
+    let name = projection.name
+    let topic = projection.topic
     // Tables of another version were built for the release that is about to run.
     guard let current = try await readModels.current(of: name), current.version == projection.version else {
       return true

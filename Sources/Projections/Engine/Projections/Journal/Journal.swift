@@ -35,8 +35,10 @@ public final class Journal: Sendable {
 
   private static let settings = {
     var settings = TopicSettings()
-    (settings.segmentBytes, settings.segmentAge) = (16 << 20, .seconds(600))
-    (settings.recordBytesMaximum, settings.batchBytesMaximum) = (5 << 20, 6 << 20)
+    settings.segmentBytes = 16 << 20
+    settings.segmentAge = .seconds(600)
+    settings.recordBytesMaximum = 5 << 20
+    settings.batchBytesMaximum = 6 << 20
     // Each flush syncs the journal, so it needs no periodic sync.
     settings.flushInterval = .seconds(3600)
     return settings
@@ -57,7 +59,9 @@ public final class Journal: Sendable {
 
   init(of topic: Partition, in log: EventLog, notifier: PositionNotifier) throws(LogError) {
     id = PartitionID(try topic.id.topic.journal, 0)
-    (self.topic, self.log, self.notifier) = (topic, log, notifier)
+    self.topic = topic
+    self.log = log
+    self.notifier = notifier
   }
 
   /// The journal's partition. It exists once a node has written to the domain.
@@ -159,7 +163,8 @@ public final class Journal: Sendable {
       try await write(entry, at: offset)
     }
     try await partition.sync()
-    let (end, topicEnd) = (partition.extent().end.value, topic.nextOffset.value)
+    let end = partition.extent().end.value
+    let topicEnd = topic.nextOffset.value
     try await read(from: pending.withLock { $0.known }) { offset, entry in
       pending.withLock { $0.adopt(entry, at: offset, tablesEnd: notifier.next, topicEnd: topicEnd) }
     }

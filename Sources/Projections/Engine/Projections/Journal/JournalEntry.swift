@@ -49,7 +49,8 @@ public struct JournalEntry: Sendable {
 /// The entries of a journal whose events the committed tables lack, without I/O.
 struct PendingEntries {
   /// Limits on the pending entries, which bound the memory and the work after a rollback.
-  private static let (eventsMaximum, bytesMaximum) = (4096, 8 << 20)
+  private static let eventsMaximum = 4096
+  private static let bytesMaximum = 8 << 20
 
   private(set) var all: [(offset: Int64, entry: JournalEntry)] = []
   /// The offset in the journal after the last entry that was written or read.

@@ -149,7 +149,8 @@ final class JournalWriter<Decider: Domain>: BatchWriter, Journal.Writer {
     let applier = applier.value
     flushTimer.withLock { $0.take() }?.cancel()
     // The transaction is committed only if the topic gets exactly its events. Otherwise the tables follow the topic.
-    var (isExact, failure) = (false, EngineError?.none)
+    var isExact = false
+    var failure = EngineError?.none
     do {
       let loads = journal.needsLoading
       if loads { try await journal.load() }

@@ -14,8 +14,10 @@ struct AcceptedLoss: Sendable {
 
   var event: Varve_Projections_V1_LossAccepted {
     var event = Varve_Projections_V1_LossAccepted()
-    (event.projection, event.topicID) = (projection.text, topicID)
-    (event.topic, event.partition) = (partition.topic.text, UInt32(partition.index))
+    event.projection = projection.text
+    event.topicID = topicID
+    event.topic = partition.topic.text
+    event.partition = UInt32(partition.index)
     event.gaps = gaps.ranges.flatMap { [$0.lowerBound.value, $0.upperBound.value] }
     return event
   }

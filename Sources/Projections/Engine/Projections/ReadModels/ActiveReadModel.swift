@@ -222,7 +222,9 @@ final class ActiveReadModel: Sendable {
     _ store: Store, _ projection: Applied, from source: any EventSource
   ) async throws(EngineError) -> Positions {
     var reached = try await ProjectionEngine.positions(in: store, of: partitions)
-    let (skips, gaps, time) = (skips, gaps, time)
+    let skips = skips
+    let gaps = gaps
+    let time = time
     for (partition, position) in reached {
       reached[partition] = try await loop.run { () throws(EngineError) in
         let applier = PartitionApplier(

@@ -57,7 +57,9 @@ public struct AppliedRange: Hashable, Sendable {
   static let byteCount = 40
 
   init(topicID: UUID, end: Int64, offsetsGivenUp: Int64 = 0) {
-    (self.topicID, self.end, self.offsetsGivenUp) = (topicID, end, offsetsGivenUp)
+    self.topicID = topicID
+    self.end = end
+    self.offsetsGivenUp = offsetsGivenUp
   }
 
   /// The encoded range, in the format of docs/reference/formats/read-models.md.

@@ -440,7 +440,8 @@ public final class ProjectionEngine: Sendable {
         {
           // The recorded end must not decrease: an earlier generation may have applied more events than the
           // current tables.
-          (range.end, range.offsetsGivenUp) = (max(range.end, before.end), before.offsetsGivenUp)
+          range.end = max(range.end, before.end)
+          range.offsetsGivenUp = before.offsetsGivenUp
         }
         try readModels.record(range, of: service.name, in: partition)
       }
@@ -493,7 +494,8 @@ extension Domain {
   public func start(
     _ tables: OpenTables, appendingTo appenders: [any PartitionAppender]
   ) async -> DomainService<Self> {
-    let (model, source) = (tables.model, tables.source)
+    let model = tables.model
+    let source = tables.source
     let service = DomainService(
       self, tables: model, source: source, lastLoss: tables.engine.lastLoss(in: topic)
     ) {

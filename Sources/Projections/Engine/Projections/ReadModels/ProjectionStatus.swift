@@ -59,8 +59,13 @@ public struct ProjectionPartitionStatus: Equatable, Sendable {
     projection: ProjectionName, at position: ConsistencyToken, lag: Lag?, lastError: EngineError?,
     isOutdated: Bool = false, backlog: Int64 = 0
   ) {
-    (self.projection, partition, self.position) = (projection, position.partition, position.next)
-    (self.lag, self.lastError, self.isOutdated, self.backlog) = (lag, lastError, isOutdated, backlog)
+    self.projection = projection
+    partition = position.partition
+    self.position = position.next
+    self.lag = lag
+    self.lastError = lastError
+    self.isOutdated = isOutdated
+    self.backlog = backlog
   }
 }
 
@@ -104,10 +109,12 @@ extension RunningProjection {
 
   /// Returns the status of each partition, in order.
   func statuses(in log: EventLog) -> [ProjectionPartitionStatus] {
-    let (lastErrors, damage) = (lastErrors, tables.lifeCycle.damage)
+    let lastErrors = lastErrors
+    let damage = tables.lifeCycle.damage
     let takeoverFailure = tables.lifeCycle.takeoverFailure
     return tables.tokens.map { token in
-      let (partition, position) = (token.partition, token.next)
+      let partition = token.partition
+      let position = token.next
       return ProjectionPartitionStatus(
         projection: name, at: token,
         lag: log.durableEnd(of: partition).map { end in

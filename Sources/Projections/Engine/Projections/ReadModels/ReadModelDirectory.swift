@@ -186,7 +186,8 @@ public struct ReadModelDirectory: ReadModels {
     return try outcome.mapError(\.engineError).get()
   }
 
-  private static let (scratchPrefix, scratchName) = ("verify-", "replayed.sqlite")
+  private static let scratchPrefix = "verify-"
+  private static let scratchName = "replayed.sqlite"
 
   private func lock(_ scratch: FilePath) throws(FileError) -> FileLock {
     try FileLock(files, at: scratch / "lock", as: .current(time: SystemTime()))

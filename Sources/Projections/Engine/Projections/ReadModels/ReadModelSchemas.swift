@@ -72,7 +72,8 @@ public final class ReadModelSchemas: ReadModels, Sendable {
 
   private static func withCatalogueTimeouts(_ settings: PostgresSettings) -> PostgresSettings {
     var settings = settings
-    (settings.statementTimeout, settings.answerTimeout) = (catalogueTimeout, catalogueTimeout * 2)
+    settings.statementTimeout = catalogueTimeout
+    settings.answerTimeout = catalogueTimeout * 2
     return settings
   }
 
@@ -99,7 +100,8 @@ public final class ReadModelSchemas: ReadModels, Sendable {
 
   /// Creates the fence and the table of generations in a database that has lost them.
   func createCatalogue() async throws(EngineError) {
-    let (settings, loop) = (Self.withCatalogueTimeouts(settings), writableCatalogue.loop)
+    let settings = Self.withCatalogueTimeouts(settings)
+    let loop = writableCatalogue.loop
     try await withEngineErrors {
       try await settings.fence?.raise(in: settings, on: loop)
       try await Self.opened(settings, on: loop).close()
@@ -335,7 +337,8 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   public func publish(_ generation: Generation, _ relations: [Relation], in store: Store, at time: Timestamp)
     async throws(EngineError)
   {
-    let (schema, role) = (schema(of: generation.projection), settings.readerRole)
+    let schema = schema(of: generation.projection)
+    let role = settings.readerRole
     do {
       try await write { tables throws(DatabaseError) in
         try await tables.publish(relations, of: "\(schema)_\(generation.number)", in: schema, to: role)

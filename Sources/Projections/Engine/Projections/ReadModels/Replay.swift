@@ -74,7 +74,11 @@ public struct Replay<Replayed: Projection>: Sendable {
     _ partition: PartitionID, from position: Int64, to goal: Int64, into store: Store,
     _ progress: @escaping @Sendable (Int64) -> Void
   ) async throws(EngineError) -> Int64 {
-    let (projection, source, skips, gaps, time) = (projection, source, skips, gaps, time)
+    let projection = projection
+    let source = source
+    let skips = skips
+    let gaps = gaps
+    let time = time
     return try await withEngineErrors {
       try await EventLoop.with(name: "replay-\(projection.name)", pool: store.loop.pool, time: time) {
         reading in
@@ -97,9 +101,8 @@ public struct Replay<Replayed: Projection>: Sendable {
     _ progress: @Sendable (Int64) -> Void
   ) async throws(EngineError) -> Int64 {
     // Each buffer belongs to one thread at a time; awaiting the task that fills it transfers it.
-    var (current, spare) = (
-      ThreadConfined(EventBatchBuffer<Replayed.Event>()), ThreadConfined(EventBatchBuffer<Replayed.Event>())
-    )
+    var current = ThreadConfined(EventBatchBuffer<Replayed.Event>())
+    var spare = ThreadConfined(EventBatchBuffer<Replayed.Event>())
     await ahead.fill(current, from: applier.next).value
     while true {
       if Task.isCancelled { throw .log(.cancelled) }
@@ -214,7 +217,9 @@ public struct ReplayProgress: Hashable, Sendable {
   public var resumedAt: Int
 
   package init(done: Int, left: Int, resumedAt: Int) {
-    (self.done, self.left, self.resumedAt) = (done, left, resumedAt)
+    self.done = done
+    self.left = left
+    self.resumedAt = resumedAt
   }
 }
 
@@ -256,7 +261,8 @@ struct ReadAhead<Event: DomainEvent> {
   func fill(_ buffer: ThreadConfined<EventBatchBuffer<Event>>, from offset: Int64) -> Task<Void, Never> {
     // A child task would start on the caller's thread, which is busy applying.
     loop.spawn { [state, maximum, end] in
-      let (buffer, state) = (buffer.value, state.value)
+      let buffer = buffer.value
+      let state = state.value
       buffer.batch.begin(at: offset)
       do throws(LogError) {
         try await state.reader.read(into: &buffer.batch, maximum: maximum, waiting: false, end: end)

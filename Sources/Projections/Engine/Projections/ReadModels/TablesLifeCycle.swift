@@ -119,7 +119,10 @@ package struct TablesLifeCycle: Sendable {
     if damage != nil { damage = error }
   }
 
-  package mutating func recordReplacement() { (damage, failure) = (nil, nil) }
+  package mutating func recordReplacement() {
+    damage = nil
+    failure = nil
+  }
 }
 
 extension LockedValue<TablesLifeCycle> {

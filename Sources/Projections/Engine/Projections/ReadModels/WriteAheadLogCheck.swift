@@ -51,14 +51,19 @@ enum WriteAheadLogCheck {
     }
     add(header[..<6])
     var isIntact = sum == (header[6].bigEndian, header[7].bigEndian)
-    var (count, kept, committed) = (0, 0, 0)
+    var count = 0
+    var kept = 0
+    var committed = 0
     // Frames from before the log's last restart differ in both salts, and a damaged frame in only one salt.
     while let frame = try frame(count, of: log), frame[2] == header[4] || frame[3] == header[5] {
       count += 1
       add(frame[..<2])
       add(frame[frameHeaderWords...])
       isIntact = isIntact && frame[2...3] == header[4...5] && sum == (frame[4].bigEndian, frame[5].bigEndian)
-      if frame[1] != 0 { (kept, committed) = (isIntact ? count : kept, count) }
+      if frame[1] != 0 {
+        kept = isIntact ? count : kept
+        committed = count
+      }
     }
     return kept..<committed
   }

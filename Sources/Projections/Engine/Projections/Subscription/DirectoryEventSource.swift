@@ -56,7 +56,8 @@ public struct DirectoryEventSource: EventSource {
 
   public func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {
     try await onPool { directory throws(LogError) in
-      let (id, inspector) = (try directory.topic(partition.topic).id, try directory.partition(partition))
+      let id = try directory.topic(partition.topic).id
+      let inspector = try directory.partition(partition)
       return try PartitionHistory(topicID: id, inspector.directory) { () throws(LogError) in
         try inspector.extent().first
       }
@@ -94,7 +95,8 @@ struct DirectorySubscription: EventSubscription {
     while true {
       if let batch = try await nextIfAny() { return batch }
       if Task.isCancelled { throw .cancelled }
-      let (inspector, position) = (inspector, reader.nextOffset)
+      let inspector = inspector
+      let position = reader.nextOffset
       _ = try await pool.perform { () throws(LogError) in
         try inspector.waitForMore(from: position, timeout: Self.timeout)
       }

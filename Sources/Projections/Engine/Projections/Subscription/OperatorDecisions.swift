@@ -68,7 +68,8 @@ public struct OperatorDecision: Hashable, Sendable {
     event.offset = offset.value
     event.reason = reason
     event.cause = cause
-    (event.topicID, event.rowsFingerprint) = (topicID, rowsFingerprint)
+    event.topicID = topicID
+    event.rowsFingerprint = rowsFingerprint
     return event
   }
 
@@ -77,7 +78,8 @@ public struct OperatorDecision: Hashable, Sendable {
     self.init(
       projection: projection, partition: PartitionID(try TopicName(event.topic), Int(event.partition)),
       offset: LogOffset(event.offset), reason: event.reason, cause: event.cause)
-    (topicID, rowsFingerprint) = (event.topicID, event.rowsFingerprint)
+    topicID = event.topicID
+    rowsFingerprint = event.rowsFingerprint
   }
 }
 

@@ -27,7 +27,8 @@ public struct ViewQuery: Sendable {
   public let statement: CheckedStatement
 
   public init(_ name: String, _ statement: CheckedStatement) {
-    (self.name, self.statement) = (name, statement)
+    self.name = name
+    self.statement = statement
   }
 }
 
@@ -54,6 +55,8 @@ public struct ChangeRule<Event>: Sendable {
   public var parameter: @Sendable (SQLValue) -> SQLValue = { $0 }
 
   public init(group: [String], filters: [String] = [], _ groups: @escaping Groups) {
-    (self.group, self.filters, self.groups) = (group, filters, groups)
+    self.group = group
+    self.filters = filters
+    self.groups = groups
   }
 }

@@ -81,7 +81,8 @@ public struct ViewColumn: Sendable {
   /// Milliseconds since 1970 as text such as `2026-12-23T10:00:00.000Z`, which sorts by time.
   public static func time(_ name: String, of milliseconds: String, _ summary: String) -> ViewColumn {
     // Both stores compute with floating-point numbers, which are exact from the year 1000 to 4000.
-    let (first, last) = (-30_610_224_000_000, 64_060_588_800_000)
+    let first = -30_610_224_000_000
+    let last = 64_060_588_800_000
     return ViewColumn(name, .text, summary) { sql in
       switch sql {
       case .sqlite:

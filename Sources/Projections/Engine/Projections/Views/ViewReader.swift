@@ -26,8 +26,11 @@ package final class ViewReader: Sendable {
     _ name: ProjectionName, in engine: ProjectionEngine, on loop: EventLoop, allowsLongQueries: Bool = false
   ) {
     guard let service = engine.running.withLock({ $0.first { $0.name == name } }) else { return nil }
-    (projection, tables) = (service.definition, service.tables)
-    (self.engine, self.loop, self.allowsLongQueries) = (engine, loop, allowsLongQueries)
+    projection = service.definition
+    tables = service.tables
+    self.engine = engine
+    self.loop = loop
+    self.allowsLongQueries = allowsLongQueries
   }
 
   // MARK: Positions
@@ -120,7 +123,8 @@ package final class ViewReader: Sendable {
     _ offsets: Range<LogOffset>, of partition: PartitionID,
     while body: (Event, EventPosition) async throws -> Bool
   ) async throws -> Bool {
-    let (source, end) = (engine.log.events, offsets.upperBound.value)
+    let source = engine.log.events
+    let end = offsets.upperBound.value
     var reader = EventBatchReader<Event>(partition, of: source, gaps: .passAll)
     var batch = EventBatch<Event>(from: offsets.lowerBound.value)
     while batch.next < end {
