@@ -34,8 +34,6 @@ struct DurableWaiter: Sendable {
   let loop: EventLoop?
   /// False for a caller that waits for the write only.
   let waitsForSync: Bool
-  /// Called by the writer thread after the write and before the sync.
-  let onWritten: (@Sendable () -> Void)?
 }
 
 /// A caller that waits for queue capacity.
@@ -130,11 +128,10 @@ struct AppendQueue: ~Copyable {
   /// - Parameters:
   ///   - waiter: resumed when the records are durable; nil if they need only be written.
   ///   - waitsForSync: false to resume the waiter once the records are in the file.
-  ///   - onWritten: called once the records are in the file; requires a `waiter`.
   ///   - wall: the timestamp for records without one, in milliseconds.
   mutating func append(
     _ records: UnsafeBufferPointer<Record>, _ options: AppendOptions, waiter: AppendCompletion?,
-    waitsForSync: Bool = true, onWritten: (@Sendable () -> Void)? = nil, wall: Int64, now: MonotonicInstant
+    waitsForSync: Bool = true, wall: Int64, now: MonotonicInstant
   ) -> AppendResult {
     if case .refusing(let error) = status { return .refused(error) }
     guard let leaderEpoch else { return .refused(.notLeader) }
@@ -173,8 +170,7 @@ struct AppendQueue: ~Copyable {
       arena.drafts.last?.header.nextOffset == nextOffset, "the queued batches end at the next offset")
     if options.producer != nil, let draft = arena.drafts.last { producers.note(draft.header) }
     return accept(
-      AppendReceipt(first: LogOffset(first), count: records.count), waiter, now, waitsForSync: waitsForSync,
-      onWritten: onWritten)
+      AppendReceipt(first: LogOffset(first), count: records.count), waiter, now, waitsForSync: waitsForSync)
   }
 
   /// Appends a batch that a client has encoded.
@@ -248,14 +244,12 @@ struct AppendQueue: ~Copyable {
   }
 
   private mutating func accept(
-    _ receipt: AppendReceipt, _ waiter: AppendCompletion?, _ now: MonotonicInstant, waitsForSync: Bool = true,
-    onWritten: (@Sendable () -> Void)? = nil
+    _ receipt: AppendReceipt, _ waiter: AppendCompletion?, _ now: MonotonicInstant, waitsForSync: Bool = true
   ) -> AppendResult {
     if let waiter {
       durableWaiters.append(
         DurableWaiter(
-          completion: waiter, receipt: receipt, since: now, loop: .current, waitsForSync: waitsForSync,
-          onWritten: onWritten))
+          completion: waiter, receipt: receipt, since: now, loop: .current, waitsForSync: waitsForSync))
       return .accepted(receipt, isPending: true, schedule: schedule(.now))
     }
     if arena.isEmpty { return .accepted(receipt, isPending: false, schedule: false) }

@@ -170,7 +170,6 @@ final class PartitionWriter {
     // In a cluster, a failover may truncate a record that is only written, so no caller is notified before
     // the commit.
     if isReplicated { return requestSync() }
-    for waiter in waiters { waiter.onWritten?() }
     if waiters.contains(where: \.waitsForSync) { return requestSync() }
     DurabilityAcknowledgements(exchange(&waiters, with: []), at: now, seconds: metrics.appendSeconds).send()
   }
@@ -192,7 +191,6 @@ final class PartitionWriter {
       uncommittedWaiters.lazy.filter { [highWatermark] in $0.receipt.next.value <= highWatermark })
     if waiters.isEmpty { return }
     uncommittedWaiters.removeAll { $0.receipt.next.value <= highWatermark }
-    if isReplicated { for waiter in waiters { waiter.onWritten?() } }
     let end = shared.time.monotonic
     let queued = queue.withLock { $0.waitingCount }
     delay.noteCommit(acknowledged: waiters.count, queued: queued, syncTime: lastSync, at: end)

@@ -201,13 +201,9 @@ extension Partition {
   ///   - records: at least one; together they must not exceed the topic's maximum batch size.
   ///   - waitsForSync: false to end a durable append once the records are in the file. They are synced within the
   ///     flush interval.
-  ///   - onWritten: notifies a durable append early that its records are in the file, where they survive a
-  ///     crash of the process but not of the machine. The writer thread calls it before this returns, unless
-  ///     the write fails.
   @discardableResult
   public func append(
-    _ records: [Record], _ options: AppendOptions = .durable, waitsForSync: Bool = true,
-    onWritten: (@Sendable () -> Void)? = nil
+    _ records: [Record], _ options: AppendOptions = .durable, waitsForSync: Bool = true
   ) async throws(LogError) -> AppendReceipt {
     if isWrittenByAllNodes { return try await appendShared(records, options) }
     while true {
@@ -216,12 +212,11 @@ extension Partition {
       case .durable:
         outcome = await suspend { (waiter: Waiter<AppendOutcome>) in
           let result = records.withUnsafeBufferPointer {
-            self.attempt($0, options, waiter: .task(waiter), waitsForSync: waitsForSync, onWritten: onWritten)
+            self.attempt($0, options, waiter: .task(waiter), waitsForSync: waitsForSync)
           }
           if let immediate = resolve(result) { waiter.resume(returning: immediate) }
         }
       case .written:
-        precondition(onWritten == nil, "onWritten is only for durable appends")
         let result = records.withUnsafeBufferPointer { self.attempt($0, options, waiter: nil) }
         outcome = resolve(result) ?? .capacityAvailable
       }
@@ -319,15 +314,14 @@ extension Partition {
   @inline(__always)
   private func attempt(
     _ records: UnsafeBufferPointer<Record>, _ options: AppendOptions, waiter: AppendCompletion?,
-    waitsForSync: Bool = true, onWritten: (@Sendable () -> Void)? = nil
+    waitsForSync: Bool = true
   ) -> AppendQueue.AppendResult {
     if let error = shortage() { return .refused(error) }
     let wall = shared.time.wall.milliseconds
     let now = shared.time.monotonic
     return queue.withLock {
       $0.append(
-        records, options, waiter: waiter, waitsForSync: waitsForSync, onWritten: onWritten, wall: wall,
-        now: now)
+        records, options, waiter: waiter, waitsForSync: waitsForSync, wall: wall, now: now)
     }
   }
 

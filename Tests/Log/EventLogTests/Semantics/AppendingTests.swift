@@ -79,24 +79,16 @@ struct ConditionTests {
     }
   }
 
-  @Test func reportsAppendWhenWritten() async throws {
+  @Test func appendWhoseSyncFailsIsNotReported() async throws {
     let files = SimulatedFileSystem()
     try await LogFixture(files).withLog { log in
       let partition = try await log.createTopic(TopicName(Self.name), smallSegments()).partitions[0]
-      let ends = LockedValue<[LogOffset]>([])
       func append(at offset: LogOffset) async throws(LogError) -> AppendReceipt {
-        try await partition.append([Record("v")], AppendOptions(expectedNext: offset)) {
-          ends.withLock { $0.append(partition.extent(.written).end) }
-        }
+        try await partition.append([Record("v")], AppendOptions(expectedNext: offset))
       }
       #expect(try await append(at: 0).next == 1)
-      await #expect(throws: LogError.conflict(partition.id, expectedNext: 0, next: 1)) {
-        try await append(at: 0)
-      }
-      #expect(ends.withLock { $0 } == [1])
       let rule = files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncData], of: .suffix(".log")))
       await #expect(throws: LogError.self) { try await append(at: 1) }
-      #expect(ends.withLock { $0 } == [1, 2])
       #expect(partition.extent().end == 1)
       files.faults.remove(rule)
     }
