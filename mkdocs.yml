@@ -158,6 +158,8 @@ nav:
           - internals/admin-operations.md
           - internals/console.md
       - The log and the tables:
+          - internals/commands-and-tables.md
+          - internals/state-outside-the-log.md
           - internals/log-rounds.md
           - internals/replication.md
           - internals/kafka-log.md
