@@ -43,14 +43,15 @@ struct ReplicaCommitTests {
       leader.holdCommits()
       let partition = try leader.events
       let isReported = LockedValue(false)
-      async let receipt = partition.append([Record("a")], waitsForSync: false) {
-        isReported.withLock { $0 = true }
+      let appending = Task {
+        defer { isReported.withLock { $0 = true } }
+        return try await partition.append([Record("a")], waitsForSync: false)
       }
       try await waitUntil { partition.progress.end == 1 }
       await partition.settle()
       #expect(!isReported.withLock { $0 })
       partition.commit(upTo: 1)
-      #expect(try await receipt.first == 0)
+      #expect(try await appending.value.first == 0)
       #expect(isReported.withLock { $0 })
     }
   }
