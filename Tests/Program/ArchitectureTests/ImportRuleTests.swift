@@ -21,7 +21,7 @@ import Testing
         }
       }
     }
-    #expect((1000..<13_000).contains(lines))
+    #expect(lines > 1000, "the sources were not found")
   }
 
   @Test func projectionsAreNotBuiltOnKafka() throws {

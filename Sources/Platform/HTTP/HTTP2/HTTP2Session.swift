@@ -5,8 +5,7 @@ public import Runtime
 /// One end of an HTTP/2 connection without I/O: bytes in, bytes out.
 ///
 /// nghttp2 does framing and compression; its callbacks update the streams and events here, where frames are
-/// also counted against the rate limits. Receiving is in HTTP2Session.swift, sending in
-/// HTTP2Session.swift.
+/// also counted against the rate limits.
 ///
 /// `@unchecked Sendable`: confined to the event loop of its connection; no call blocks.
 public final class HTTP2Session: @unchecked Sendable {

@@ -7,8 +7,7 @@ import Synchronization
 /// to the next.
 ///
 /// It is a task executor only and isolates nothing: a task on it moves to no other thread, and needs no lock
-/// for the state it owns. Tasks start and end in EventLoop.swift, the main loop is
-/// EventLoop.swift, waits are EventLoop.swift.
+/// for the state it owns.
 ///
 /// `@unchecked Sendable`: only the loop's thread accesses `jobs` and `core` (every entry point checks that or
 /// posts to `remote`), `remote` has a lock, and the rest is constant or atomic.
