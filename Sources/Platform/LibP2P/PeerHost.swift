@@ -107,7 +107,7 @@ public final class PeerHost: Sendable {
   /// - Parameters:
   ///   - timeout: for agreeing on the protocol, in place of `Options.handshakeTimeout`.
   ///   - onlyMessage: a small serialized message after which `body` sends nothing. It travels with the proposal of the protocol, so a
-  ///     request and its response take one round trip instead of two.
+  ///     request and its response take one round trip instead of two. A peer that lacks the protocol may reset the stream.
   public func withStream<Output: Sendable>(
     to peer: PeerID, protocol name: String, within timeout: Duration? = nil,
     sending onlyMessage: ByteBuffer? = nil,

@@ -129,7 +129,7 @@ import Testing
         return try stream.input.takeDelimited(bytesMaximum: 10)
       }
       #expect(echoed == message)
-      await #expect(throws: PeerError.unsupportedProtocol("/other")) {
+      await #expect(throws: PeerError.self) {
         try await client.host.withStream(to: server.id, protocol: "/other", sending: message) { _ in }
       }
     }
