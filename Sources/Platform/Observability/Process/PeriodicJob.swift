@@ -75,7 +75,7 @@ public final class PeriodicJob: Sendable {
     }
   }
 
-  /// Tells an idle job that it has work, from any thread. Its runs are still an interval apart.
+  /// Notifies an idle job that it has work, from any thread. Its runs are still an interval apart.
   public func wake() {
     let sleeper = rest.withLock { rest in
       rest.isWoken = true
