@@ -29,13 +29,17 @@ final class FeatureService<Started: Feature>: FeatureEntry {
     case stopped
   }
 
+  private struct Awaited {
+    /// The condition for which the start is paused, if it can be tested from outside.
+    var condition: (@Sendable () -> Bool)?
+  }
+
   var name: String { Started.name }
   private let feature: Started
   private let features: Features
   private let phase = LockedValue(Phase.starting)
   private let isPaused = LockedValue(false)
-  /// The condition for which the start is paused, if it can be tested from outside.
-  private let awaited = LockedValue<(@Sendable () -> Bool)?>(nil)
+  private let awaited = LockedValue(Awaited())
   /// The task that runs both phases of the start, in a serving process.
   private let task = LockedValue<Task<Void, any Error>?>(nil)
   /// A stream that ends when the next feature may start.
@@ -81,8 +85,8 @@ final class FeatureService<Started: Feature>: FeatureEntry {
   func wake() { wakeups.continuation.yield() }
 
   func standBy(until condition: (@Sendable () -> Bool)?) async throws {
-    awaited.withLock { $0 = condition }
-    defer { awaited.withLock { $0 = nil } }
+    awaited.withLock { $0.condition = condition }
+    defer { awaited.withLock { $0.condition = nil } }
     if !hasStarted, case .waiting = phase.withLock({ exchange(&$0, with: .standby) }) {
       context.health.component(name).state = .ready
     }
@@ -197,7 +201,7 @@ final class FeatureService<Started: Feature>: FeatureEntry {
   private func retryUntilStarted() async throws {
     while !hasStarted || isOnStandby {
       try await context.time.sleep(until: context.time.tick(in: Self.retryInterval))
-      if awaited.withLock({ $0 })?() ?? true { wake() }
+      if awaited.withLock({ $0 }).condition?() ?? true { wake() }
     }
   }
 
