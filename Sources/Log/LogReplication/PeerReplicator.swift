@@ -880,7 +880,7 @@ extension PeerReplicator {
     let other = try await fetch(last, of: key, from: leader)
     if own.batches.isEmpty || other.batches.isEmpty { return }
     var mine = try RecordBatchHeader(parsing: own.batches.readable)
-    var theirs = try RecordBatchHeader(parsing: other.batches.readable)
+    let theirs = try RecordBatchHeader(parsing: other.batches.readable)
     mine.leaderEpoch = theirs.leaderEpoch
     guard mine == theirs, other.progress.lastEpoch > partition.progress.lastEpoch else { return }
     logger.warning("outdated leader epochs replaced", ["partition": .describing(partition.id)])

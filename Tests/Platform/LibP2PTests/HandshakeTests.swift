@@ -132,8 +132,8 @@ import Testing
       let expected = try bytes(Self.messages[index])
       #expect(message == expected)
     }
-    let initiator = #require(outcomes.initiator)
-    let responder = #require(outcomes.responder)
+    let initiator = try #require(outcomes.initiator)
+    let responder = try #require(outcomes.responder)
     #expect(try (initiator.peer, responder.peer) == (id(2), id(1)))
     for (side, expected) in [
       (
@@ -176,8 +176,8 @@ import Testing
 
   @Test func longWritesAreSplitAndCannotBeRepeated() throws {
     let outcomes = try Self.handshake()
-    let sending = #require(outcomes.initiator).sending
-    let receiving = #require(outcomes.responder).receiving
+    let sending = try #require(outcomes.initiator).sending
+    let receiving = try #require(outcomes.responder).receiving
     let data = ByteBuffer.random(NoiseCipher.plaintextBytesMaximum + 1)
     var plaintext = data
     var wire = ByteBuffer()

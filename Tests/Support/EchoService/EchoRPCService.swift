@@ -17,7 +17,7 @@ public struct EchoRPCService: Varve_Testing_V1_EchoServiceProvider {
     try await wait(request, call)
     try fail(request)
     var response = Response()
-    var times = Int(request.times)
+    let times = Int(request.times)
     guard times <= Self.responseBytesMaximum / max(1, request.payload.count + request.text.utf8.count) else {
       throw GRPCStatus(.resourceExhausted, "a response of more than \(Self.responseBytesMaximum) bytes")
     }

@@ -139,7 +139,7 @@ final class WriterThread: Sendable {
     var unsynced = [Partition]()
     var next = 0
     var ownSyncs = 0
-    var start = time.monotonic
+    let start = time.monotonic
     while next < round.count {
       let partition = round[next]
       step(of: partition, &schedule) { writer in

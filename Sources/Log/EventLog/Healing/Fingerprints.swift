@@ -154,7 +154,7 @@ public struct Fingerprints {
       })
     else { return nil }
     var first = ByteBuffer()
-    var bytes = try file.status().bytes
+    let bytes = try file.status().bytes
     try file.extend(&first, to: RecordBatchHeader.byteCount, at: 0)
     guard let header = BatchDetector.header(first), header.totalBytes <= bytes else { return nil }
     if header.crc != known {

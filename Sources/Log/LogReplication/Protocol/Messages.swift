@@ -108,7 +108,7 @@ extension FollowMessage {
     epoch = record.epoch
     self.partitions = partitions.map { key, partition in
       var message = Varve_Replication_V1_FollowerPartition()
-      var state = FollowerPartition(partition.progress)
+      let state = FollowerPartition(partition.progress)
       message.partition = key.message
       message.end = state.end
       message.lastEpoch = state.lastEpoch

@@ -137,7 +137,7 @@ public struct Rebuilder: Sendable {
   private func balance(_ totals: inout Totals) async throws(FileOperationError) {
     func planner(_ disks: DiskBalance) -> Planner {
       var disks = disks
-      var rules = monitor.rules
+      let rules = monitor.rules
       return { layout in
         rules.isDegraded(layout) ? nil : disks.move(of: layout).map { .move(chunk: $0.chunk, to: $0.target) }
       }

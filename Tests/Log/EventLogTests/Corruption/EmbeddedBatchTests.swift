@@ -82,7 +82,7 @@ struct EmbeddedBatchTests {
     let (intact, segment, position) = try await filled(with: isCompressed ? outer.compressed(.lz4) : outer)
     // The length, the version, the checksum, the number of records, and the length of the record.
     for (byte, bit) in [(8, 7), (10, 0), (10, 1), (11, 0), (11, 7), (16, 0), (18, 0), (60, 1), (61, 1)] {
-      let fixture: _ = try intact.on(intact.files.copy())
+      let fixture = try intact.on(intact.files.copy())
       let comment: Comment = "bit \(bit) of byte \(byte)"
       try fixture.files.flipBit(bit, in: segment, at: position + byte)
       #expect(try repair(fixture).lost == [OffsetRange(first: 1, end: 2)], comment)

@@ -126,9 +126,9 @@ struct JournalSimulationTests {
         let length = [10, 5000, 5000, 70_000][Int(random.next(below: 4))]
         let journal = service.checkpointer.journal
         // A torn entry must not pass for damage because its content looks like the next batch.
-        var content = try RecordBatch(
-          [.init(value: ByteBuffer())], at: journal.partition.nextOffset.advanced(by: 1)
-        ).bytes
+        let offset = try journal.partition.nextOffset.value + 1
+        let record = StoredRecord(offset: offset, timestamp: 0, record: .init(value: ByteBuffer()))
+        var content = try RecordBatch(read: [record], before: offset + 1).bytes
         content.append(repeating: UInt8(step), count: length + step)
         tree[name] = content
         history.withLock { [tree] in $0.trees.append(tree) }
