@@ -4,9 +4,9 @@
 // and run scripts/schemas.
 
 public import Core
-public import EventLog
 public import GRPC
 public import Protobuf
+public import EventLog
 
 /// The durability that an append waits for.
 public enum Varve_Log_V1_AppendDurability: Protobuf.Enum, CaseIterable {
