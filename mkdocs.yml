@@ -159,6 +159,7 @@ nav:
           - internals/console.md
       - The log and the tables:
           - internals/commands-and-tables.md
+          - internals/declared-life-cycle.md
           - internals/state-outside-the-log.md
           - internals/log-rounds.md
           - internals/replication.md

@@ -33,6 +33,7 @@ package final class DeclarationFolder: Sendable {
   private let logger: Logger
   private let state = LockedValue(State())
   private let scanning = AsyncMutex()
+  private let catalogue = LockedValue<DeclarationRegistry?>(nil)
 
   /// - Parameter path: nil on a node without a folder, which may still lead nodes that have one.
   package init(
@@ -56,6 +57,7 @@ package final class DeclarationFolder: Sendable {
     _ scope: FeatureScope, with catalogue: DeclarationRegistry,
     schemas: @escaping @Sendable () throws -> EventSchemas
   ) {
+    self.catalogue.withLock { $0 = catalogue }
     shared.lead(scope) { [self] change in
       var refusals: [String: SharedSettings.Refusal] = [:]
       for (name, text) in change.contents.sorted(by: { $0.key < $1.key }) where change.changed[name] != nil {
@@ -82,6 +84,12 @@ package final class DeclarationFolder: Sendable {
     try await shared.report(known.digests, isPartial: true, contents: known.texts)
     var reasons = known.readErrors.merging(shared.refusals) { own, _ in own }
     for name in shared.differences { reasons[name] = "it differs from what the cluster has" }
+    for (name, entry) in catalogue.withLock({ $0 })?.history.entries ?? [:] {
+      guard let text = known.texts[name.text], let withdrawal = entry.withdrawal(ofText: text) else {
+        continue
+      }
+      reasons[name.text] = Self.reason(withdrawal)
+    }
     var errors: [String: String] = [:]
     for (name, reason) in reasons {
       errors[name] = "\(name).sql was not applied: \(reason)"
@@ -121,7 +129,11 @@ package final class DeclarationFolder: Sendable {
   }
 
   private static func reason(_ error: any Error) -> String {
-    (error as? DeclarationError)?.diagnostics.first.map { "line \($0.line): \($0.message)" } ?? "\(error)"
+    if error is RevisionWithdrawn {
+      return "\(error); apply the file once with `varve projections apply --accept-changes`"
+    }
+    return (error as? DeclarationError)?.diagnostics.first.map { "line \($0.line): \($0.message)" }
+      ?? "\(error)"
   }
 
   private func apply(

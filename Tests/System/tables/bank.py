@@ -39,9 +39,9 @@ class Bank:
         self.node, self.name = node, name
         self.declare(text)
 
-    def declare(self, text=BANK, minimum=0, **options):
+    def declare(self, text=BANK, minimum=0, *flags, **options):
         (self.node.folder / f"{self.name}.sql").write_text(text.format(name=self.name, minimum=minimum))
-        return self.node.run("projections", "apply", f"{self.name}.sql", **options)
+        return self.node.run("projections", "apply", f"{self.name}.sql", *flags, **options)
 
     def post(self, *events, key=None, node=None, **options):
         """Returns the status, and the result or the error."""

@@ -83,7 +83,7 @@ def test_an_erased_key_is_in_no_file(request, folder, store):
 
         plan = json.loads(erase(node, "--plan", "--json"))
         assert [event["offset"] for event in plan["first_events"]] == [1, 3, 5] and plan["projections"] == ["bank", "copy"]
-        ben, anna = plan["tables"][0]["first_rows"]
+        ben, anna = plan["changes"][0]["tables"][0]["examples"]
         assert "cents=15" in ben["before"] and "cents=10" in ben["after"] and not anna.get("after")
         assert traces(node.data) and old_packs
         assert "confirm with --yes" in node.run("log", "erase", "bank", "--key", KEY, code=64).stderr
@@ -120,8 +120,8 @@ def test_an_erasure_that_cannot_finish_is_refused(folder):
         assert "a rebuild of small would stop" in erase(node, key="eve", code=65)
         pay(node, *[(f"user{n}", "nobody", 0) for n in range(1200)], *[("rich", f"user{n}", 1) for n in range(0, 1200, 2)])
         node.run("query", "bank", "accounts", "_after=bank-0@1807", "_wait=30s")
-        [table] = json.loads(erase(node, "--plan", "--json", key="rich"))["tables"]
-        assert (table["rows"], len(table["first_rows"])) == (601, 100)
+        [table] = json.loads(erase(node, "--plan", "--json", key="rich"))["changes"][0]["tables"]
+        assert (table["changed"], table["removed"], len(table["examples"])) == (600, 1, 11)
         for options in ([], ["--plan"]):
             assert "no event" in erase(node, *options, key="mistyped", code=65)
         for topic in ("varve.audit", "changes.bank.accounts"):
@@ -150,7 +150,7 @@ def test_an_erasure_keeps_a_deletion_until_a_consumer_group_has_read_it(folder):
             with contextlib.closing(Consumer(settings | {"group.id": "absent"})) as absent:
                 absent.commit(offsets=[TopicPartition(topic, 0, 0)], asynchronous=False)
             group.commit(asynchronous=False)
-        assert "this key has not been erased" in (refusal := erase(node, key="ben", code=75)) and "group absent" in refusal
+        assert "these keys have not been erased" in (refusal := erase(node, key="ben", code=75)) and "group absent" in refusal
         node.run("log", "consumers", "remove", "absent", "--group")
         erase(node)
         assert traces(node.data) == []

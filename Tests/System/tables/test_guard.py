@@ -157,7 +157,7 @@ def test_no_other_writer_gets_past_the_guard(node):
     assert bank.append(event("a", "Opened", 0))["position"][0].startswith("closed-0@1.")
     node.run("projections", "drop", "closed")
     bank.declare()
-    bank.declare(UNGUARDED)
+    bank.declare(UNGUARDED, 0, "--accept-changes")
     node.run("log", "append", "closed", "--key=x", "--header=varve_caller=anna", '{"type": "Sent"}')
     assert "claim to be any :_caller" in bank.declare(code=65).stderr
     # @errors passes over that event, which is older than the guard.
@@ -167,23 +167,6 @@ def test_no_other_writer_gets_past_the_guard(node):
     assert bank.append(event("a", "Received", 1))["versions"] == [2]
     node.run("projections", "drop", "closed")
     node.run("log", "append", "closed", "{}")
-
-
-def test_a_revision_changes_no_decision(node):
-    bank = Bank(node, "revised")
-    bank.append(event("a", "Opened", 100))
-    bank.append(event("a", "Sent", 500), status=422)
-    bank.append(event("a", "Sent", 80))
-    bank.declare(minimum=-400)
-    assert bank.balances() == {"a": 20}
-    bank.append(event("a", "Sent", 30))
-    for text, minimum in [(BANK.replace("@on Sent", "@on Paid"), -400), (BANK, 0)]:
-        assert "the guard has accepted" in bank.declare(text, minimum, code=65).stderr
-        bank.append(event("a", "Sent", 1))
-    assert "cannot be skipped" in node.run("projections", "skip", "revised", "--offset=2", "--reason=x", code=65).stderr
-    bank.declare(BANK + "-- @ignore Noted\n", -400)
-    bank.append(event("a", "Noted", 0))
-    assert bank.balances() == {"a": -12}
 
 
 def test_an_erasure_keeps_the_decisions_about_other_keys(node):
@@ -241,7 +224,7 @@ def test_a_stream_begins_again_when_the_type_of_its_filter_changes(node):
     bank.append(event("a", "", 1))
     whole, filtered = Follower(bank, {"table": "t"}), Follower(bank, {"table": "t", "id": 1})
     whole.connect(), filtered.connect()
-    bank.declare(text, 2)
+    bank.declare(text, 2, "--accept-changes")
     assert "delete 1" in whole.until("put 1.0")
     filtered.until("unavailable"), filtered.connect()
     assert whole.rows == filtered.rows == {1: {"id": 1}}

@@ -136,7 +136,7 @@ def test_no_money_is_lost_or_made(folder, store, request):
                     if round % 2:
                         bank.declare(BANK.replace("1000000", f"100000{round}"))
                     else:
-                        assert "the guard has accepted" in bank.declare(minimum=START, code=65).stderr
+                        assert "nothing was changed" in bank.declare(minimum=START, code=65).stderr
                     bank.node.kill()
                     load.progress(tasks)
                     bank.node.start()

@@ -13,11 +13,12 @@ struct ProjectionApplyCommand: DataCommand {
     purpose: """
       The file orders.sql declares the projection orders. The declaration is stored in the event log, so every node \
       gets it. If the change needs new tables, the node builds them beside the current tables and then switches over. \
-      The command waits for the switch. If you interrupt the command, the node continues the build.
+      The command waits for the switch. If you interrupt the command, the node continues the build. A file that would \
+      change rows of a guarded projection, or leave its topic, is refused without --accept-changes.
       """,
     examples: [
       CommandExample("varve projections apply orders.sql", "Apply a declaration."),
-      CommandExample("varve projections apply orders.sql --plan", "Show whether it needs a rebuild."),
+      CommandExample("varve projections apply orders.sql --plan", "Show the rows that would change."),
     ],
     exitCodes: ExitCodes.projections)
 
@@ -25,11 +26,14 @@ struct ProjectionApplyCommand: DataCommand {
   var paths: [String] = []
   var isPlan = false
   var acceptsLoss = false
+  var acceptsChanges = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.arguments("FILE", \.paths, .path, countMinimum: 1, "Declarations to apply, in this order.")
-    arguments.flag("plan", \.isPlan, "Show what would be done, and change nothing.")
+    arguments.flag("plan", \.isPlan, "Replay the log, show the rows that would change, and change nothing.")
+    arguments.flag(
+      "accept-changes", \.acceptsChanges, "Apply the file even if rows of a guarded projection change.")
     arguments.flag(
       "accept-loss", \.acceptsLoss, "If earlier events have been deleted, rebuild from the remaining events.")
   }
@@ -46,13 +50,22 @@ struct ProjectionApplyCommand: DataCommand {
             name: file.name, text: text, schemas: session.configuration().projections.eventSchemas()
           ).text
         }
-        let applied = try await session.call(
-          DeclaredOperations.apply,
-          DeclaredAPI.Apply(projection: file.name, text: text, plan: isPlan, acceptLoss: acceptsLoss))
-        for warning in applied.warnings { try console.note(warning.rendered(file: file.path)) }
-        if options.isJSON { try console.printJSON(applied) } else { try console.print(describe(applied)) }
+        let request = DeclaredAPI.Apply(
+          projection: file.name, text: text, acceptLoss: acceptsLoss, acceptChanges: acceptsChanges)
+        if isPlan {
+          try await session.receiveItems(DeclaredOperations.plan, request) { try show($0, of: file, console) }
+        } else {
+          try show(try await session.call(DeclaredOperations.apply, request), of: file, console)
+        }
       }
     }
+  }
+
+  private func show(_ applied: DeclaredAPI.Applied, of file: DeclarationFile, _ console: Console) throws {
+    for warning in applied.warnings { try console.note(warning.rendered(file: file.path)) }
+    if options.isJSON { return try console.printJSON(applied) }
+    try console.print(describe(applied))
+    try applied.changes?.print(to: console)
   }
 
   private func describe(_ applied: DeclaredAPI.Applied) -> String {
@@ -72,6 +85,26 @@ struct ProjectionApplyCommand: DataCommand {
         "\(rejected.counted("event")) rejected, see `varve projections rejects \(applied.projection)`")
     }
     return TerminalText.sanitized(parts.joined(separator: "; "))
+  }
+}
+
+extension RowChanges {
+  func print(to console: Console) throws {
+    var lines: [String] = []
+    for table in tables {
+      lines.append("\(projection).\(table.summary)")
+      for row in table.examples {
+        for case (let sign, let text?) in [("-", row.before), ("+", row.after)] {
+          lines.append("  \(sign) \(text)")
+        }
+      }
+    }
+    if let rejections { lines.append("\(projection): \(rejections)") }
+    if lines.isEmpty { lines.append("no row of \(projection) would change") }
+    if needsConsent {
+      lines.append("the guard of \(projection) has acknowledged these rows, so this needs --accept-changes")
+    }
+    for line in lines { try console.print(TerminalText.sanitized(line)) }
   }
 }
 

@@ -3,6 +3,7 @@ import ClusterSettings
 import Database
 import Declarations
 package import DeclaredProjections
+import Disk
 package import Features
 import KafkaGateway
 import NodeTables
@@ -53,6 +54,10 @@ package struct DeclaredFeature: NodeFeature {
     settings.stopsAtUnknownTypes = configuration.unknownTypes == .stop
     settings.compiledProjections = Set(try Features.projections.map(\.name))
     settings.reserved = node.reservedNames
+    if configuration.store == .postgres {
+      settings.formerStore = ReadModelDirectory(
+        FilePath(node.data) / ReadModelStorage.directoryName, files: LocalFileSystem())
+    }
   }
 
   package func start(_ scope: FeatureScope) async throws -> Running {

@@ -3,7 +3,7 @@ import ClusterCalls
 import CommandLine
 import Core
 import Database
-import DeclaredProjections
+package import DeclaredProjections
 import EventLog
 import Features
 import HTTP
@@ -13,18 +13,20 @@ import Node
 import Projections
 import Runtime
 
-/// The erasure of a key's events. The key is only in the body of a request, so the audit and the list of jobs never have the key.
+/// The erasure of the events of keys. The keys are only in the body of a request, so the audit and the list of jobs never have them.
 package enum ErasureOperations {
   package struct Request: Codable, Sendable {
     let topic: String
-    let key: String
-    /// True if the key is binary, and is given in Base64.
+    let keys: [String]
+    /// True if the keys are binary, and are given in Base64.
     let base64: Bool
+    let acceptChanges: Bool
 
-    package init(topic: String, key: String, base64: Bool) {
+    package init(topic: String, keys: [String], base64: Bool, acceptChanges: Bool) {
       self.topic = topic
-      self.key = key
+      self.keys = keys
       self.base64 = base64
+      self.acceptChanges = acceptChanges
     }
   }
 
@@ -39,25 +41,15 @@ package enum ErasureOperations {
       package let offset: Int64
     }
 
-    package struct Row: Codable, Sendable {
-      package let before, after: String?
-    }
-
-    package struct Table: Codable, Sendable {
-      package let projection, table: String
-      package let rows: Int
-      package let firstRows: [Row]
-    }
-
     package let events: Int
     package let firstEvents: [Event]
     package let projections: [String]
-    package let tables: [Table]
+    package let changes: [RowChanges]
   }
 
   static let all: [AnyNodeOperation] = [erase, plan]
 
-  private static let example = Request(topic: "jobs", key: "anna", base64: false)
+  private static let example = Request(topic: "jobs", keys: ["anna"], base64: false, acceptChanges: false)
   private static let pollInterval = Duration.milliseconds(100)
   /// The number of polls in a row for which an obstacle is waited for, since a node may just be starting, and Kafka's
   /// consumers commit their offsets every five seconds.
@@ -65,23 +57,26 @@ package enum ErasureOperations {
 
   package static let erase = NodeOperation(
     "log erase", .post, "/topics/{topic}/erasure", right: .manage, scope: .node,
-    "Erase the events of a key from all nodes, with all that was computed from them.", example: example,
+    "Erase the events of some keys from all nodes, with all that was computed from them.", example: example,
     kind: .job
   ) { (request, call) -> Erased in
     let declared = try await feature(call)
     if let open = declared.erasures.openStep {
-      let hint = "this key has not been erased; run the command again when the earlier erasure has finished"
-      try await wait(for: "an earlier erasure", hint: hint, call) {
+      let hint =
+        "these keys have not been erased; run the command again when the earlier erasure has finished"
+      try await wait(for: "an earlier erasure is recorded", hint: hint, call) {
         let progress = await declared.erasures.progress(from: open)
         return declared.erasures.openStep == nil ? [:] : ["the leader": progress]
       }
     }
-    var erasure = try await prepare(request, in: declared.catalogue, call)
-    let first = try await erasure.record(by: call.caller.name)
+    let erasure = try await prepare(request, in: declared.catalogue, call)
+    let first = try await record(erasure, acceptsChanges: request.acceptChanges, declared, call)
     let hint =
       "the erasure finishes by itself, and `varve status` shows it until then; "
-      + "repeating the command would also erase the events that the key gets meanwhile"
-    try await wait(for: "the erasure", hint: hint, call) { await progress(from: first, declared, call) }
+      + "repeating the command would also erase the events that the keys get meanwhile"
+    try await wait(for: "the erasure is recorded", hint: hint, call) {
+      await progress(from: first, declared, call)
+    }
     return Erased(events: erasure.events, projections: erasure.projections.map(\.text))
   }
 
@@ -93,19 +88,40 @@ package enum ErasureOperations {
     kind: .writesLines
   ) { (request, call) -> Nothing in
     let erasure = try await prepare(request, in: feature(call).catalogue, call)
-    let tables = try await erasure.changedTables().map { changed in
-      Plan.Table(
-        projection: changed.projection.text, table: changed.table, rows: changed.rows,
-        firstRows: changed.firstRows.map {
-          Plan.Row(before: $0.left.map($0.text), after: $0.right.map($0.text))
-        })
-    }
     let events = erasure.firstEvents.map { Plan.Event(partition: $0.partition, offset: $0.offset) }
     try await call.write(
       line: Plan(
         events: erasure.events, firstEvents: events, projections: erasure.projections.map(\.text),
-        tables: tables))
+        changes: try await erasure.changes()))
     return Nothing()
+  }
+
+  /// Returns the index of the erasure's first step.
+  private static func record(
+    _ erasure: KeyErasure, acceptsChanges: Bool, _ declared: DeclaredFeature.Running, _ call: NodeCall
+  ) async throws -> Int {
+    if let earlier = erasure.earlierStep { return earlier }
+    try await erasure.propose(by: call.caller.name, acceptsChanges: acceptsChanges)
+    let hint =
+      "nothing is erased yet, and the tables in use serve; the erasure goes on by itself, and `varve status` shows it"
+    while true {
+      do {
+        if let first = try erasure.recordedStep() { return first }
+      } catch {
+        throw CommandFailure(
+          .data, "nothing was erased, because \(error)",
+          hint: error.lacksConsent
+            ? "`--plan` shows the rows, and `--accept-changes` erases the keys anyway" : nil)
+      }
+      try await wait(for: "the erasure is prepared", hint: hint, call) {
+        guard let open = declared.erasures.openStep,
+          case .success(nil) = Result(catching: erasure.recordedStep)
+        else {
+          return [:]
+        }
+        return ["the leader": await declared.erasures.progress(from: open)]
+      }
+    }
   }
 
   private static func feature(_ call: NodeCall) async throws -> DeclaredFeature.Running {
@@ -121,10 +137,16 @@ package enum ErasureOperations {
   {
     let topic = try TopicName(request.topic)
     try call.caller.require(.manage, on: .topic(topic.text))
-    guard let key = request.base64 ? try? Base64.standard.decode(request.key) : ByteBuffer(request.key) else {
-      throw CommandFailure(.usage, "the key is not valid Base64")
+    guard (1...KeyErasure.keysMaximum).contains(request.keys.count) else {
+      throw CommandFailure(.usage, "an erasure takes 1 to \(KeyErasure.keysMaximum) keys")
     }
-    let erasure = try await KeyErasure(of: key, in: topic, registry)
+    let keys = try request.keys.map { text in
+      guard let key = request.base64 ? try? Base64.standard.decode(text) : ByteBuffer(text) else {
+        throw CommandFailure(.usage, "a key is not valid Base64")
+      }
+      return key
+    }
+    let erasure = try await KeyErasure(of: keys, in: topic, registry)
     // A plan shows rows of these projections, and an erasure deletes their old generations.
     try call.requireReading(
       erasure.projections.flatMap { registry.history.entries[$0]?.allTopics.sorted() ?? [] })
@@ -157,7 +179,7 @@ package enum ErasureOperations {
       if obstructedPolls == obstructedPollsMaximum {
         let reasons = left.map { "\($0.key) (\($0.value.obstacles.joined(separator: "; ")))" }.sorted()
         throw CommandFailure(
-          .temporary, "\(subject) is recorded, but is outstanding on \(reasons.joined(separator: " and "))",
+          .temporary, "\(subject), but is outstanding on \(reasons.joined(separator: " and "))",
           hint: hint)
       }
       try await call.node.loop.time.sleep(for: pollInterval)

@@ -17,15 +17,14 @@ package enum DeclaredAPI {
   package struct Apply: Codable, Sendable {
     let projection: String
     let text: String
-    /// Only reports what would be done.
-    package var plan: Bool
     let acceptLoss: Bool
+    let acceptChanges: Bool
 
-    package init(projection: String, text: String, plan: Bool, acceptLoss: Bool) {
+    package init(projection: String, text: String, acceptLoss: Bool = false, acceptChanges: Bool = false) {
       self.projection = projection
       self.text = text
-      self.plan = plan
       self.acceptLoss = acceptLoss
+      self.acceptChanges = acceptChanges
     }
   }
 
@@ -38,6 +37,8 @@ package enum DeclaredAPI {
     /// These are missing in a plan.
     package var revision: Int?
     package var offsets, rejected: Int64?
+    /// Only a plan that needs new tables has the changes.
+    package var changes: RowChanges?
   }
 
   package struct Drop: Codable, Sendable {
@@ -101,7 +102,7 @@ package enum DeclaredAPI {
 }
 
 package enum DeclaredOperations {
-  static let all: [AnyNodeOperation] = [apply, drop, revisions, rejects, sendRejects]
+  static let all: [AnyNodeOperation] = [apply, plan, drop, revisions, rejects, sendRejects]
 
   private static let exampleText = """
     -- @from orders
@@ -110,28 +111,61 @@ package enum DeclaredOperations {
     insert into orders (id) values (:id) on conflict (id) do nothing;
     """
 
+  private static let consentHint = """
+    `--plan` shows the rows, and `--accept-changes` applies the file anyway; a rule in @require and a value from @decide bind \
+    only new events, and a field that earlier events lack needs `optional` or a `default`
+    """
+
   package static let apply = NodeOperation(
     "projections apply", .post, "/projections/{projection}/declaration", right: .manage,
     "Declare a projection or change it, and wait until its tables are in use.",
-    example: DeclaredAPI.Apply(projection: "shop", text: exampleText, plan: true, acceptLoss: false),
-    kind: .job
+    example: DeclaredAPI.Apply(projection: "shop", text: exampleText), kind: .job
   ) { request, call in
-    let declaration = try await call.node.blocking { [configuration = call.node.configuration] in
-      try Declaration(
-        name: request.projection, text: request.text, schemas: try configuration.projections.eventSchemas())
-    }
-    let catalogue = try await call.declaredCatalogue(forChange: !request.plan)
-    let plan = try await call.plan(declaration, .init(acceptsLoss: request.acceptLoss), in: catalogue)
-    let compacted = try await call.node.log().topics.filter(\.settings.cleanup.compacts).map(\.name)
-    var applied = DeclaredAPI.Applied(
-      projection: request.projection, action: plan.action, reason: plan.reason, summary: declaration.summary,
-      warnings: declaration.warnings + declaration.warnings(compactedTopics: Set(compacted)))
-    if request.plan { return applied }
-    let state = try await call.carryOut(plan, in: catalogue).state
+    let catalogue = try await call.declaredCatalogue(forChange: true)
+    let (plan, planned) = try await prepare(request, in: catalogue, call)
+    var applied = planned
+    let state = try await call.carryOut(plan, in: catalogue, ifRefused: consentHint).state
     applied.revision = state?.revision.number
     applied.offsets = state?.tokens.offsets
     applied.rejected = state?.rejected
     return applied
+  }
+
+  /// It is not a job, because a node keeps the results of jobs in files, which no erasure reaches.
+  package static let plan = NodeOperation(
+    "projections apply --plan", .post, "/projections/{projection}/declaration/plan", right: .manage,
+    "Replay the log with a declaration, and show the rows that would change, as one line.",
+    example: DeclaredAPI.Apply(projection: "shop", text: exampleText), kind: .writesLines
+  ) { (request, call) -> Nothing in
+    let catalogue = try await call.declaredCatalogue(forChange: false)
+    let (plan, planned) = try await prepare(request, in: catalogue, call)
+    var applied = planned
+    do { applied.changes = try await catalogue.changes(of: plan) } catch let failure as ProjectionFailure {
+      throw CommandFailure(
+        .data, "the new tables of \(request.projection) would stop at \(failure)",
+        hint: "correct the file, or add `-- @errors skip`")
+    }
+    try await call.write(line: applied)
+    return Nothing()
+  }
+
+  private static func prepare(
+    _ request: DeclaredAPI.Apply, in catalogue: DeclarationRegistry, _ call: NodeCall
+  )
+    async throws -> (DeclarationPlan, DeclaredAPI.Applied)
+  {
+    let declaration = try await call.node.blocking { [configuration = call.node.configuration] in
+      try Declaration(
+        name: request.projection, text: request.text, schemas: try configuration.projections.eventSchemas())
+    }
+    let options = DeclarationPlan.Options(
+      acceptsLoss: request.acceptLoss, acceptsChanges: request.acceptChanges)
+    let plan = try await call.plan(declaration, options, in: catalogue)
+    let compacted = try await call.node.log().topics.filter(\.settings.cleanup.compacts).map(\.name)
+    let applied = DeclaredAPI.Applied(
+      projection: request.projection, action: plan.action, reason: plan.reason, summary: declaration.summary,
+      warnings: declaration.warnings + declaration.warnings(compactedTopics: Set(compacted)))
+    return (plan, applied)
   }
 
   package static let drop = NodeOperation(
@@ -280,7 +314,9 @@ package enum DeclaredOperations {
     let declaration = try await call.node.blocking { try latest.parse() }
     let plan = try await call.plan(
       declaration, .init(rebuilds: true, acceptsLoss: request.acceptLoss), in: catalogue)
-    let built = try await call.carryOut(plan, in: catalogue)
+    let built = try await call.carryOut(
+      plan, in: catalogue,
+      ifRefused: "if the tables have stopped at an event, pass it with `varve projections skip`")
     let isKept = built.generation == replaced
     return ProjectionAPI.Built(
       projection: request.projection,
@@ -333,26 +369,34 @@ extension NodeCall {
     return plan
   }
 
-  fileprivate func carryOut(_ plan: DeclarationPlan, in catalogue: DeclarationRegistry) async throws
+  /// - Parameter hint: the advice if the revision lacks consent.
+  fileprivate func carryOut(
+    _ plan: DeclarationPlan, in catalogue: DeclarationRegistry, ifRefused hint: String
+  )
+    async throws -> DeclaredStatus
+  {
+    do {
+      return try await awaitTables(of: try await catalogue.apply(plan, by: caller.name), in: catalogue)
+    } catch let withdrawal as RevisionWithdrawn {
+      throw CommandFailure(
+        .data, "nothing was changed, because \(withdrawal)", hint: hint, reason: "needs_consent")
+    }
+  }
+
+  private func awaitTables(of revision: Revision, in catalogue: DeclarationRegistry) async throws
     -> DeclaredStatus
   {
-    let revision = try await catalogue.apply(plan, by: caller.name)
     let name = revision.name.text
     let stored = "revision \(revision.number) of \(revision.name) is stored, but has stopped"
     let outcome = await Result<DeclaredStatus, any Error> {
       try await catalogue.projection(named: name).awaitTables(
         of: revision, progress: replayProgress(of: name))
     }
-    // A revision that has stopped may be in use too.
-    try await catalogue.recordActivations()
+    try await catalogue.correctGuards()
     do {
       return try outcome.get()
-    } catch let failure as ProjectionFailure where failure.offset.value >= revision.guardedFrom ?? .max {
-      throw CommandFailure(
-        .data, "\(stored) at \(failure)",
-        hint:
-          "the former rules stay in use, but the node is degraded until you apply the former file again, or one that "
-          + "accepts this event; a field that earlier events lack needs `optional` or a `default`")
+    } catch let withdrawal as RevisionWithdrawn {
+      throw withdrawal
     } catch let failure as ProjectionFailure {
       throw CommandFailure(
         .data, "\(stored) at \(failure)",
@@ -364,7 +408,8 @@ extension NodeCall {
       try Task.checkCancellation()
       throw CommandFailure(
         CommandFailure(describing: error)?.code ?? .data, "\(stored): \(error)",
-        hint: "a running node keeps trying; see `varve projections list`")
+        hint:
+          "a running node keeps trying, and the former tables serve until then; see `varve projections list`")
     }
   }
 }

@@ -149,6 +149,15 @@ struct PageCall: Sendable {
     try await perform(operation, try JSONValue(encoding: request)).decoded(as: Job.self)
   }
 
+  /// Calls an operation that writes one line.
+  func line<Request, Line: Decodable>(of operation: NodeOperation<Request, Nothing>, _ request: Request)
+    async throws -> Line
+  {
+    var line = ByteBuffer()
+    _ = try await perform(operation, try JSONValue(encoding: request), output: { line.append($0) })
+    return try JSONValue(parsing: line.readable).decoded(as: Line.self)
+  }
+
   /// Sends the lines of an operation as a file, and returns its size. The response starts only with the first of them, so that an
   /// earlier error becomes a page.
   @discardableResult

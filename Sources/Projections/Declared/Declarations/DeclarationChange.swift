@@ -28,6 +28,10 @@ extension Declaration {
     {
       return .rebuild(reason: "more events have been rejected than @errors now allows")
     }
+    // Writers would have to wait while the tables in use get an index.
+    if guardedTopic != nil, let index = indexes.first(where: { !old.indexes.contains($0) }) {
+      return .rebuild(reason: "the index \(index.name) is new")
+    }
     return .inPlace(
       droppedIndexes: old.indexes.filter { !indexes.contains($0) }.map(\.name),
       createdIndexes: indexes.filter { !old.indexes.contains($0) })

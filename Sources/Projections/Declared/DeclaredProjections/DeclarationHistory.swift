@@ -6,6 +6,8 @@ public import Projections
 import Protobuf
 import Publishing
 
+typealias CandidateWithdrawn = Varve_Declarations_V1_CandidateWithdrawn
+typealias ErasureProposed = Varve_Declarations_V1_ErasureProposed
 typealias ProjectionDeclared = Varve_Declarations_V1_ProjectionDeclared
 typealias ProjectionDropped = Varve_Declarations_V1_ProjectionDropped
 typealias RejectsCopied = Varve_Declarations_V1_RejectsCopied
@@ -38,6 +40,15 @@ public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible
   }
 
   public var description: String { hint.map { "\(message); \($0)" } ?? message }
+}
+
+/// The end of a candidate. The former revision stays in use.
+public struct RevisionWithdrawn: Error, CustomStringConvertible, Sendable {
+  let reason: String
+  /// True if the candidate would have changed acknowledged rows, and could be tried again with consent.
+  public internal(set) var lacksConsent = true
+
+  public var description: String { reason }
 }
 
 /// One version of a declared projection, as the log stores it.
@@ -83,7 +94,8 @@ public struct Revision: Equatable, Sendable {
   public func parse() throws -> Declaration {
     var declaration = try Declaration(name: name.text, text: text, schemas: try schemas())
     if event.hasForeignEvents { declaration.schema.callersFrom = event.guardedFrom }
-    guard Set(declaration.topics) == Set(topics) else {
+    // The revision of a plan lacks the topics that do not exist yet.
+    guard Set(declaration.topics).isSuperset(of: topics) else {
       throw DeclaredProjectionError("the stored declaration of \(name) does not match its list of topics")
     }
     return declaration
@@ -129,13 +141,74 @@ public struct DeclarationHistory: Sendable {
     fileprivate(set) var drop: ProjectionDropped?
     /// The number of later records that a repair has removed. Any of them may have belonged to this projection.
     fileprivate(set) var lostRecords = 0
-    /// The number of the newest revision that the leader has had in use; 0 if there is none.
+    /// The number of the revision that the owner has activated last; 0 if there is none.
     fileprivate(set) var activated = 0
     /// The tables of revisions before this one may have rows from erased events.
     fileprivate(set) var erasedBefore = 0
+    /// The revision that was withdrawn since the last declaration, and the reason.
+    fileprivate(set) var withdrawn: Revision?
+    fileprivate var withdrawalReason = ""
+    /// The offsets at which revisions have taken over the guard from their predecessors.
+    fileprivate var takeovers: [Int: Int64] = [:]
+    /// The ends of the topics that have lost this projection's guard, by their IDs, if all their events had passed the guard.
+    fileprivate(set) var guardedEnds: [String: Int64] = [:]
 
     public var latest: Revision { revisions[revisions.count - 1] }
     public var isDropped: Bool { drop != nil }
+    var active: Revision? { revisions.last { $0.number == activated } }
+
+    /// True while the latest revision leaves out the events of an erasure that is only proposed.
+    var awaitsErasure: Bool { latest.event.erasureID != 0 && erasedBefore < latest.number }
+
+    /// True if the latest revision may be activated only if it leaves the acknowledged rows as they are.
+    var needsConsent: Bool {
+      latest.number > activated && active?.guardedFrom != nil && !latest.event.acceptsChanges
+        && erasedBefore <= activated
+    }
+
+    /// The offset from which a revision's own guard has accepted the events; nil for a candidate.
+    func firstDecision(of revision: Revision) -> Int64? {
+      revision.number > activated ? nil : takeovers[revision.number] ?? revision.guardedFrom
+    }
+
+    /// The reason why a revision was withdrawn; nil if it was not.
+    func withdrawal(of revision: Revision) -> String? {
+      if revisions.contains(where: { $0.number == revision.number }) { return nil }
+      return withdrawn == revision ? withdrawalReason : "revision \(revision.number) was withdrawn"
+    }
+
+    /// The reason why the last revision with a text was withdrawn, unless another revision has followed.
+    public func withdrawal(ofText text: String) -> RevisionWithdrawn? {
+      withdrawn?.text == text && withdrawn?.event.erasureID == 0
+        ? RevisionWithdrawn(reason: withdrawalReason) : nil
+    }
+
+    func removal(of revision: Int) -> DeclaredProjectionError {
+      DeclaredProjectionError(
+        "a repair has removed revision \(revision), which was in use",
+        hint:
+          "apply its file again, or return to revision \(latest.number) with `varve replay --projection \(latest.name)`"
+      )
+    }
+
+    fileprivate mutating func activate(_ event: RevisionActivated) {
+      let former = active
+      activated = Int(event.revision)
+      guard let former, event.hasGuardedEnd, let topic = former.event.sources.first?.topicID else { return }
+      if active?.guardedFrom != nil && active?.event.sources.first?.topicID == topic {
+        takeovers[activated] = event.guardedEnd
+      } else if !former.event.hasForeignEvents {
+        guardedEnds[topic] = event.guardedEnd
+      }
+    }
+
+    /// Forgets the revisions after the active one.
+    fileprivate mutating func withdraw(because reason: String) {
+      guard active != nil, latest.number > activated else { return }
+      withdrawn = latest
+      withdrawalReason = reason
+      revisions.removeAll { $0.number > activated }
+    }
 
     /// True if a revision must not be served, given the number of the active one. A rebuild of the same file hides nothing.
     func isReplaced(_ revision: Revision, by active: Int) -> Bool {
@@ -154,6 +227,9 @@ public struct DeclarationHistory: Sendable {
 
   public private(set) var entries: [ProjectionName: Entry] = [:]
   private(set) var erasures: [ErasureStep] = []
+  /// The erasure for which candidates are being built, and the last proposal that was given up.
+  private(set) var proposal: ErasureStep?
+  private(set) var withdrawnProposal: (id: Int64, cause: RevisionWithdrawn)?
   /// The topics to which each projection has ever sent rejected events.
   private(set) var letterTopics: [ProjectionName: Set<String>] = [:]
   /// The IDs of the receipts whose events were erased, with the times until which retries are refused.
@@ -200,7 +276,14 @@ public struct DeclarationHistory: Sendable {
 
   /// The number of a projection's next revision, which no lost one can have had.
   func nextNumber(of name: ProjectionName) -> Int {
-    (entries[name].map { max($0.latest.number + $0.lostRecords, $0.activated) } ?? lostRecords) + 1
+    (entries[name].map { max(($0.withdrawn ?? $0.latest).number + $0.lostRecords, $0.activated) }
+      ?? lostRecords) + 1
+  }
+
+  /// The erasure whose events a revision leaves out.
+  func erasure(of revision: Revision) -> ErasureStep? {
+    let id = revision.event.erasureID
+    return id == 0 ? nil : proposal?.id == id ? proposal : erasures.last { $0.id == id }
   }
 
   /// Reads the events that were appended since the last call.
@@ -230,9 +313,12 @@ public struct DeclarationHistory: Sendable {
       let revision = try Revision(event)
       let earlier = entries[revision.name].flatMap { $0.isDropped ? nil : $0 }
       let topics = Set(revision.topics).union(entries[revision.name]?.allTopics ?? [])
-      entries[revision.name] = Entry(
-        revisions: (earlier?.revisions ?? []) + [revision], allTopics: topics,
-        activated: earlier?.activated ?? 0, erasedBefore: entries[revision.name]?.erasedBefore ?? 0)
+      var entry = Entry(revisions: (earlier?.revisions ?? []) + [revision], allTopics: topics)
+      entry.activated = earlier?.activated ?? 0
+      entry.takeovers = earlier?.takeovers ?? [:]
+      entry.erasedBefore = entries[revision.name]?.erasedBefore ?? 0
+      entry.guardedEnds = entries[revision.name]?.guardedEnds ?? [:]
+      entries[revision.name] = entry
       if !event.deadLetters.isEmpty { letterTopics[revision.name, default: []].insert(event.deadLetters) }
     } else if let event = try RejectsCopied(record), let name = ProjectionName(event.projection) {
       letterTopics[name, default: []].insert(event.topic)
@@ -243,17 +329,41 @@ public struct DeclarationHistory: Sendable {
       }
       erasures.append(step)
       for name in step.projections.compactMap({ ProjectionName($0) }) {
-        let number = nextNumber(of: name)
+        // The revisions of a proposal precede the step, and other revisions follow the step.
+        let candidate = entries[name].flatMap {
+          $0.latest.event.erasureID == step.id ? $0.latest.number : nil
+        }
+        let number = candidate ?? nextNumber(of: name)
         entries[name]?.erasedBefore = number
       }
+      if proposal?.id == step.id { proposal = nil }
+    } else if let event = try ErasureProposed(record) {
+      proposal = event.step
+    } else if let event = try CandidateWithdrawn(record) {
+      if let name = ProjectionName(event.projection), entries[name]?.awaitsErasure == false {
+        entries[name]?.withdraw(because: event.reason)
+      } else {
+        withdrawProposal(RevisionWithdrawn(reason: event.reason, lacksConsent: !event.projection.isEmpty))
+      }
     } else if let event = try RevisionActivated(record), let name = ProjectionName(event.projection) {
-      entries[name]?.activated = Int(event.revision)
+      entries[name]?.activate(event)
     } else if let event = try ProjectionDropped(record), let name = ProjectionName(event.projection) {
+      if proposal?.projections.contains(name.text) == true {
+        withdrawProposal(RevisionWithdrawn(reason: "\(name) was dropped meanwhile", lacksConsent: false))
+      }
       entries[name]?.drop = event
       entries[name]?.lostRecords = 0
+      if let topic = entries[name]?.latest.event.sources.first?.topicID, event.guardedEnd > 0 {
+        entries[name]?.guardedEnds[topic] = event.guardedEnd
+      }
     } else {
       throw DeclaredProjectionError("this release does not know the event")
     }
+  }
+
+  private mutating func withdrawProposal(_ cause: RevisionWithdrawn) {
+    if let id = proposal.take()?.id { withdrawnProposal = (id, cause) }
+    for (name, entry) in entries where entry.awaitsErasure { entries[name]?.withdraw(because: cause.reason) }
   }
 }
 

@@ -12,13 +12,16 @@ public struct DeclarationPlan: Sendable {
   public struct Options: Sendable {
     let rebuilds: Bool
     let acceptsLoss: Bool
+    let acceptsChanges: Bool
 
     /// - Parameters:
     ///   - rebuilds: builds new tables even if nothing has changed.
     ///   - acceptsLoss: builds them from the events that the topics have now, if earlier ones are gone.
-    public init(rebuilds: Bool = false, acceptsLoss: Bool = false) {
+    ///   - acceptsChanges: swaps them in even if rows differ that a guard has acknowledged.
+    public init(rebuilds: Bool = false, acceptsLoss: Bool = false, acceptsChanges: Bool = false) {
       self.rebuilds = rebuilds
       self.acceptsLoss = acceptsLoss
+      self.acceptsChanges = acceptsChanges
     }
   }
 
@@ -37,6 +40,8 @@ public struct DeclarationPlan: Sendable {
   /// The sources of the projection's tables, if the log has lost their revision.
   public let lostTopics: [TopicName]
 
+  /// The guarded topic with accepted events that the file no longer guards.
+  private(set) var leftTopic: TopicName?
   let declaration: Declaration
   let options: Options
   let previous: DeclarationHistory.Entry?
@@ -52,6 +57,8 @@ public struct DeclarationPlan: Sendable {
   private var restored: Revision?
   /// The latest revision with a guard, if the projection has guarded the same topic without a break.
   private var guarding: Revision?
+  /// True for a replay that only restores the rows which the log has acknowledged.
+  private var isRepair = false
 
   private var descriptorSets: [ByteBuffer] {
     declaration.inputs.contains(where: \.isProtobuf) ? declaration.schemas.descriptorSets : []
@@ -91,6 +98,11 @@ public struct DeclarationPlan: Sendable {
       )
     }
     try checkGuard(context)
+    if options.rebuilds, let previous {
+      let stop = running?.live?.state.failure?.offset.value ?? -1
+      // A replay would pass the accepted event at which the tables have stopped.
+      isRepair = !previous.needsConsent && stop < previous.latest.guardedFrom ?? .max
+    }
     let unpublished = (running?.schema.changes ?? [:]).keys.filter { declaration.schema.changes[$0] == nil }
     try history.requireNoReader(
       of: try unpublished.map { try ChangeTopic.name(of: $0, in: name) }, from: name)
@@ -178,7 +190,7 @@ public struct DeclarationPlan: Sendable {
     if let tables = inUse?.state, Set(tables.revision.topics) == Set(declaration.topics), tables.loss == nil,
       try tables.revision.deletedTopic(in: context.log) == nil
     {
-      let hasStopped = running?.state.withLock { $0.build.failure != nil } == true
+      let hasStopped = running?.state.withLock { $0.candidate.failure != nil } == true
       if hasStopped || tables.revision.orderTopic != latest.orderTopic { base = tables.revision }
     }
     self.base = base
@@ -229,6 +241,8 @@ public struct DeclarationPlan: Sendable {
     let name = declaration.name.text
     for topic in log.topics where topic.settings.guardedBy == name && topic.name != declaration.guardedTopic {
       warnings.append("\(topic.name) loses its guard, and takes any event from any writer")
+      guard let active = previous?.active, active.topics == [topic.name] else { continue }
+      if try !active.acceptedEnd(in: log).isEmpty { leftTopic = topic.name }
     }
     guard let guarded = declaration.guardedTopic else { return }
     if context.isWrittenByNode(guarded) || context.settings.reserved.restrictedTopics.contains(guarded.text) {
@@ -258,8 +272,7 @@ public struct DeclarationPlan: Sendable {
 
   /// True if a topic has events that no guard has accepted. Throws if the rules would trust the callers of those events.
   private func hasForeignEvents(_ topic: Topic) throws -> Bool {
-    let vouched =
-      previous?.latest.id(of: topic.name) == topic.id.description ? previous?.drop?.guardedEnd : nil
+    let vouched = previous?.guardedEnds[topic.id.description]
     guard guarding?.event.hasForeignEvents ?? (topic.partitions[0].nextOffset.value != vouched ?? 0) else {
       return false
     }
@@ -346,7 +359,7 @@ public struct DeclarationPlan: Sendable {
     }
   }
 
-  /// The event for the log. The topics must exist.
+  /// The event for the log. It lacks the topics that do not exist yet.
   func revision(by actor: String, _ context: DeclaredContext) throws -> Revision {
     if let restored { return restored }
     var event = ProjectionDeclared()
@@ -360,7 +373,7 @@ public struct DeclarationPlan: Sendable {
     event.deadLetters = declaration.errorPolicy.deadLetters?.text ?? ""
     event.reservedPrefixes = context.settings.reserved.topicPrefixes
     event.revision = Int32(clamping: context.history.withLock { $0.nextNumber(of: declaration.name) })
-    event.sources = try declaration.topics.sorted().map { name in
+    event.sources = try declaration.topics.filter(context.log.hasSource).sorted().map { name in
       if let known = (keptSources + external).first(where: { $0.topic == name.text }) { return known }
       let topic = try context.log.topic(name)
       let extents = try topic.partitions.map { try context.log.partition($0.id).extent() }
@@ -377,10 +390,11 @@ public struct DeclarationPlan: Sendable {
       event.orderRevision = before.orderRevision
       if !options.rebuilds || !passedGaps.isEmpty { event.buildRevision = before.buildRevision }
     }
-    if let topic = declaration.guardedTopic {
+    // After a loss, the events that remain may depend on lost ones.
+    let isComplete = !options.acceptsLoss || !keptSources.isEmpty && passedGaps.isEmpty
+    event.acceptsChanges = options.acceptsChanges || isRepair || !isComplete
+    if let topic = declaration.guardedTopic, context.log.hasTopic(topic) {
       event.hasForeignEvents = try hasForeignEvents(context.log.topic(topic))
-      // After a loss, the events that remain may depend on lost ones.
-      let isComplete = !options.acceptsLoss || !keptSources.isEmpty && passedGaps.isEmpty
       event.guardedFrom =
         try (isComplete ? guarding?.guardedFrom : nil)
         ?? context.log.partition(PartitionID(topic, 0)).nextOffset.value

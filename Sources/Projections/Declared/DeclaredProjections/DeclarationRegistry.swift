@@ -15,6 +15,8 @@ public final class DeclarationRegistry: TableRegistry {
     /// The drops that this process has carried out.
     var dropped: [ProjectionName: DeclarationHistory.Entry] = [:]
     var failure: (any Error)?
+    /// The end of the operators' decisions, for which stopped projections wait.
+    var decisionsEnd: LogOffset?
     var isClosed = false
   }
 
@@ -66,7 +68,7 @@ public final class DeclarationRegistry: TableRegistry {
 
   /// The error at which this node's build of a projection has stopped; empty if there is none.
   public func buildFailure(of projection: String) -> String {
-    let failure = ProjectionName(projection).flatMap { self[$0] }?.state.withLock { $0.build.failure }
+    let failure = ProjectionName(projection).flatMap { self[$0] }?.state.withLock { $0.candidate.failure }
     return failure.map { "\($0)" } ?? ""
   }
 
@@ -80,10 +82,10 @@ public final class DeclarationRegistry: TableRegistry {
 
   /// A new leader calls this again before clients append, since it has not compared the tables that it has observed with the log.
   public func waitUntilOpen() async {
-    let isLeader = context.log.acceptsAppends
     for projection in projections {
+      projection.reconsider()
       _ = await projection.wait(atMost: .seconds(30)) {
-        !$0.lifeCycle.delaysStart(asLeader: isLeader) || $0.build.failure != nil
+        !$0.lifeCycle.delaysStart || $0.candidate.failure != nil
       }
     }
   }
@@ -124,8 +126,6 @@ public final class DeclarationRegistry: TableRegistry {
   }
 
   public func close() async {
-    // In a cluster, the append might wait for nodes that have stopped, and the next leader makes up for it.
-    if context.log.replica == nil && !unrecordedActivations.isEmpty { await refreshReportingFailure() }
     await refreshing.lock()
     defer { refreshing.unlock() }
     state.withLock { $0.isClosed = true }
@@ -135,7 +135,7 @@ public final class DeclarationRegistry: TableRegistry {
   func refreshReportingFailure() async {
     do {
       try await refresh()
-      try await recordActivations()
+      try await correctGuards()
       state.withLock { $0.failure = nil }
     } catch {
       guard !Task.isCancelled, state.withLock({ exchange(&$0.failure, with: error) == nil }) else { return }
@@ -151,7 +151,9 @@ public final class DeclarationRegistry: TableRegistry {
     var history = history
     try await history.update(from: context.log.events)
     let hasGrown = history.next != self.history.next
-    defer { if hasGrown { context.changes.increment() } }
+    let decisionsEnd = try? context.log.partition(PartitionID(OperatorDecision.topic, 0)).extent().end
+    let hasDecisions = state.withLock { exchange(&$0.decisionsEnd, with: decisionsEnd) } != decisionsEnd
+    defer { if hasGrown || hasDecisions { context.changes.increment() } }
     if hasGrown && !context.log.acceptsAppends {
       // A follower may get a declaration before the topics that it reads. Without a leader, the projection waits for them itself.
       try? await context.log.confirmSettings()
@@ -192,7 +194,7 @@ public final class DeclarationRegistry: TableRegistry {
     guard state.withLock({ $0.dropped[name] != entry }), try await context.engine.claimTables() else {
       return
     }
-    try await log.release(try DeclaredProjection.consumer(of: name))
+    try await log.release(try ProjectionMaintenance.consumer(of: name))
     try await log.release(try DeadLetterSender.consumer(of: name))
     for topic in Set(try entry.revisions.map(\.orderTopic) + [LetterPositions.topic(of: name)])
     where log.acceptsAppends && log.hasTopic(topic) {
@@ -230,6 +232,15 @@ public final class DeclarationRegistry: TableRegistry {
     }
   }
 
+  /// Replays the log as a plan would, into temporary tables, and returns the differences from the tables in use.
+  public func changes(of plan: DeclarationPlan) async throws -> RowChanges? {
+    guard plan.action == .create || plan.action == .rebuild else { return nil }
+    let trial = Trial(try plan.revision(by: "", context), beside: self[plan.declaration.name]?.live, context)
+    var changes = try await trial.changes()
+    if plan.leftTopic != nil { changes.needsConsent = true }
+    return changes
+  }
+
   /// The revision that the tables of a projection have, if a repair has removed it from the log.
   private func lostRevision(of name: ProjectionName) async throws -> Revision? {
     let entry = history.entries[name]
@@ -251,6 +262,9 @@ public final class DeclarationRegistry: TableRegistry {
   /// Stores a declaration, unless the projection was changed since the plan was made. Its tables follow in the background.
   public func apply(_ plan: DeclarationPlan, by actor: String) async throws -> Revision {
     if plan.action == .none, let previous = plan.previous { return previous.latest }
+    if let topic = plan.leftTopic, !plan.options.acceptsChanges {
+      throw RevisionWithdrawn(reason: "the file leaves the guarded topic \(topic), which has events")
+    }
     let declaration = plan.declaration
     let log = context.log
     await changing.lock()
@@ -260,6 +274,14 @@ public final class DeclarationRegistry: TableRegistry {
       throw DeclaredProjectionError(
         "\(declaration.name) was changed by another request meanwhile",
         hint: "see `varve projections show \(declaration.name) --history`")
+    }
+    if let erasure = history.proposal,
+      erasure.projections.contains(declaration.name.text)
+        || erasure.topics(in: log).contains(where: { declaration.topics.contains($0.name) })
+    {
+      throw DeclaredProjectionError(
+        "an erasure is building new tables for \(declaration.name) or from its topics",
+        hint: "try again when the erasure has finished; `varve projections list` shows the build")
     }
     for relation in declaration.schema.relations {
       guard let filters = declaration.schema.changes[relation.name] else { continue }
@@ -303,19 +325,42 @@ public final class DeclarationRegistry: TableRegistry {
     return revision
   }
 
-  /// Stores which revisions have come into use, so that no loss of tables brings back an earlier one.
-  public func recordActivations() async throws {
-    guard context.log.acceptsAppends, !unrecordedActivations.isEmpty || !wrongGuards.isEmpty else { return }
+  /// Stores the activation or the withdrawal of a candidate, unless its life cycle has moved on.
+  func record(_ step: ProjectionLifeCycle.Step, of projection: DeclaredProjection) async throws {
     await changing.lock()
     defer { changing.unlock() }
     try await refresh()
-    for (name, number) in unrecordedActivations {
+    let state = projection.state.withLock { $0 }
+    guard state.running?.step == step else { return }
+    var records: [Record] = []
+    if step == .withdraw {
+      var event = CandidateWithdrawn()
+      event.projection = projection.name.text
+      event.reason = state.refusal
+      records = [try event.record(of: projection.name)]
+    } else {
+      if state.entry.awaitsErasure, let erasure = history.proposal { records = [try erasure.record()] }
       var event = RevisionActivated()
-      event.projection = name.text
-      event.revision = Int32(clamping: number)
-      try await append([try event.record(of: name)])
+      event.projection = projection.name.text
+      event.revision = state.entry.latest.event.revision
+      if let former = state.entry.active, former.guardedFrom != nil,
+        try former.deletedTopic(in: context.log) == nil
+      {
+        event.guardedEnd = try former.partitions(in: context.log)[0].nextOffset.value
+      }
+      records.append(try event.record(of: projection.name))
     }
-    try await correctGuards()
+    try await append(records)
+    try await setGuards()
+  }
+
+  /// Gives the topics the guards that the declarations call for.
+  public func correctGuards() async throws {
+    guard context.log.acceptsAppends, !wrongGuards.isEmpty else { return }
+    await changing.lock()
+    defer { changing.unlock() }
+    try await refresh()
+    try await setGuards()
   }
 
   /// A topic is guarded for as long as the revision in use, or a later one that may still come into use, says so.
@@ -339,15 +384,9 @@ public final class DeclarationRegistry: TableRegistry {
   }
 
   /// Call it with the lock for changes.
-  private func correctGuards() async throws {
+  private func setGuards() async throws {
     guard context.knowsAllDeclarations else { return }
     for (topic, projection) in wrongGuards { try await context.log.setGuard(of: topic, to: projection) }
-  }
-
-  private var unrecordedActivations: [(ProjectionName, Int)] {
-    projections.compactMap { projection in
-      projection.state.withLock { $0.chosen > $0.entry.activated ? (projection.name, $0.chosen) : nil }
-    }
   }
 
   /// Ends a projection. It may be repeated for one that has ended, to delete what was kept.
@@ -375,7 +414,7 @@ public final class DeclarationRegistry: TableRegistry {
         .value ?? 0
     }
     try await append([try event.record(of: name)])
-    try await correctGuards()
+    try await setGuards()
     for topic in topics { try await context.log.deleteTopic(topic) }
   }
 

@@ -23,6 +23,8 @@ public struct DeclaredSettings: Sendable {
   public var stopsAtUnknownTypes = false
   public var compiledProjections: Set<ProjectionName> = []
   public var reserved = ReservedNames()
+  /// If the tables are in PostgreSQL, the directory that may still have tables from a time with SQLite.
+  public var formerStore: ReadModelDirectory?
 
   public init() {}
 }
@@ -71,19 +73,13 @@ final class DeclaredContext: Sendable {
 
   /// The decisions about events that still exist, and not about those of a deleted topic of the same name.
   func decisions(about projection: ProjectionName) -> [OperatorDecision] {
-    // A decision about an accepted event may date from the build of a revision without a guard.
-    func isAccepted(_ offset: LogOffset) -> Bool {
-      offset.value >= history.withLock { $0.entries[projection]?.latest.guardedFrom } ?? .max
-    }
     func id(of topic: TopicName) -> String? {
       if log.hasTopic(topic) { return try? log.topic(topic).id.description }
       return history.withLock {
         $0.entries[projection]?.revisions.last { $0.isExternal(topic) }?.id(of: topic)
       }
     }
-    return engine.decisions.skips(of: projection).filter {
-      !isAccepted($0.offset) && $0.topicID == id(of: $0.partition.topic)
-    }
+    return engine.decisions.skips(of: projection).filter { $0.topicID == id(of: $0.partition.topic) }
   }
 
   func startLoop(_ name: String) throws -> EventLoop {

@@ -244,7 +244,7 @@ extension Declaration {
 }
 
 extension TablesState {
-  fileprivate func progress(to goal: Positions) -> ReplayProgress {
+  func progress(to goal: Positions) -> ReplayProgress {
     ReplayProgress(
       done: revision.start.distance(to: positions), left: positions.distance(to: goal), resumedAt: 0)
   }
@@ -276,11 +276,6 @@ public struct DeclaredStatus: Sendable {
   public func skipping(because reason: String) throws -> OperatorDecision? {
     let costly = (failure as? DeclaredProjectionError)?.event
     guard let revision = state?.revision, let stop = costly ?? state?.failure else { return nil }
-    if stop.offset.value >= revision.guardedFrom ?? .max {
-      throw DeclaredProjectionError(
-        "the guard has accepted this event, so it cannot be skipped",
-        hint: "apply a file that accepts the event")
-    }
     var decision = OperatorDecision(skipping: stop, in: revision.name, reason: reason)
     decision.topicID = revision.id(of: stop.partition.topic) ?? ""
     if costly != nil { decision.rowsFingerprint = try revision.parse().rowsFingerprint }
@@ -298,12 +293,14 @@ extension DeclaredProjection {
           live.generation, live.state, isBuild: false, failure: current.live.failure,
           sizeBytes: live.isObserved ? nil : current.sizeBytes))
     }
-    if statuses.isEmpty || current.build.tables != nil || current.buildFailure != nil {
+    if statuses.isEmpty || current.candidate.tables != nil || current.buildFailure != nil {
       statuses.append(
         DeclaredStatus(
-          current.build.tables?.generation, current.build.tables?.state, isBuild: true,
+          current.candidate.tables?.generation, current.candidate.tables?.state, isBuild: true,
           failure: current.buildFailure))
-      if let start = current.buildStart, let tables = current.build.tables, current.build.failure == nil {
+      if let start = current.buildStart, let tables = current.candidate.tables,
+        current.candidate.failure == nil
+      {
         let done = start.positions.distance(to: tables.state.positions)
         let seconds = context.time.monotonic.since(start.time) / .seconds(1)
         if done > 0 && seconds > 0 { statuses[statuses.count - 1].eventsPerSecond = Double(done) / seconds }
@@ -349,11 +346,11 @@ extension DeclaredProjection {
     while true {
       try Task.checkCancellation()
       _ = await wait(atMost: .seconds(1)) { state in
-        if let building = state.build.tables?.state { progress(building.progress(to: goal)) }
+        if let building = state.candidate.tables?.state { progress(building.progress(to: goal)) }
         if state.lifeCycle.isClosed {
           outcome = .failure(DeclaredProjectionError("\(name) was dropped, or the node is stopping"))
         }
-        var failure = state.build.failure
+        var failure = state.candidate.failure
         if let live = state.live.tables, live.state.revision.number >= revision.number {
           failure = failure ?? state.live.failure
           if state.runningRevision > revision.number
@@ -367,6 +364,9 @@ extension DeclaredProjection {
           failure = nil
         }
         if let failure { outcome = .failure(failure) }
+        if let reason = state.entry.withdrawal(of: revision) {
+          outcome = .failure(RevisionWithdrawn(reason: reason))
+        }
         return outcome != nil
       }
       if let outcome { return try outcome.get() }

@@ -7,10 +7,14 @@ public import Projections
 public import Publishing
 import Runtime
 
-/// A running declared projection. One task applies events to the tables in use, a second brings the tables to the latest revision,
-/// a third sends dead letters and holds back retention, and a fourth takes snapshots.
+/// A running declared projection: the driver of `ProjectionLifeCycle`.
+///
+/// One task takes the steps of the life cycle, and starts and stops the task that applies events to the tables in use. The steps
+/// that concern a candidate are in `Candidate`, and `ProjectionMaintenance` has the work that recurs.
 public final class DeclaredProjection: Sendable {
-  /// The tables in use, or those that are being built.
+  typealias Step = ProjectionLifeCycle.Step
+
+  /// A task with the tables that it writes, and the error that has stopped it.
   struct Side {
     var tables: OpenGeneration?
     var failure: (any Error)?
@@ -19,18 +23,27 @@ public final class DeclaredProjection: Sendable {
 
   struct State {
     var entry: DeclarationHistory.Entry
+    var lifeCycle = ProjectionLifeCycle(.init())
+    /// The tables in use.
     var live = Side()
-    var build = Side()
+    /// The task that takes the steps. It has no tables if the candidate is a revision in place.
+    var candidate = Side()
     var maintenance = Side()
     var snapshots = Side()
+    /// The step that is being taken; nil once the life cycle no longer wants the step.
+    var running: (step: Step, task: Task<Void, Never>)?
+    /// The step whose error is in `candidate.failure`.
+    var failedStep: Step?
+    /// The time until the next attempt, and the operators' decisions that the failed attempt has known.
+    var pause = Duration.zero
+    var knownDecisions: [OperatorDecision] = []
+    /// The changes for which the candidate is withdrawn.
+    var refusal = ""
+    /// The erasure whose other projections are ready, so that this projection's guard may record the erasure.
+    var releasedErasure: Int64?
     var buildStart: (time: MonotonicInstant, positions: Positions)?
     /// The revision with which the tables in use have last worked.
     var runningRevision = 0
-    /// The newest revision that this process has had in use.
-    var newestUsed = 0
-    /// The newest revision with a guard whose tables have been ready for its activation.
-    var newestReady = 0
-    var lifeCycle = TablesLifeCycle()
     /// On a follower with shared tables, the error at which the leader's build has stopped.
     var leaderFailure: DeclaredProjectionError?
     var holdsLog = true
@@ -41,38 +54,41 @@ public final class DeclaredProjection: Sendable {
     var lagCheck: (time: MonotonicInstant, isBehind: Bool)?
     var changes: Int64 = 0
 
-    /// The newest revision that is known to have been in use.
-    var active: Int { max(newestUsed, entry.activated) }
-    /// The revision that the log records as active, or is about to.
-    var chosen: Int { max(active, newestReady) }
-
     /// True unless the tables in use work, and have the latest revision.
     var mayNeedBuild: Bool { live.failure != nil || served?.state.revision.number != entry.latest.number }
     /// The error at which the build has stopped, on this node or on the leader.
-    var buildFailure: (any Error)? { build.failure ?? (mayNeedBuild ? leaderFailure : nil) }
+    var buildFailure: (any Error)? { candidate.failure ?? (mayNeedBuild ? leaderFailure : nil) }
 
     /// The tables in use, unless their revision has been replaced: its views may show rows that are hidden now.
     var served: OpenGeneration? {
-      live.tables.flatMap { entry.isReplaced($0.state.revision, by: active) ? nil : $0 }
+      live.tables.flatMap { entry.isReplaced($0.state.revision, by: entry.activated) ? nil : $0 }
+    }
+
+    func facts(isOwner: Bool) -> ProjectionLifeCycle.Facts {
+      var facts = ProjectionLifeCycle.Facts()
+      facts.active = entry.activated
+      facts.latest = entry.latest.number
+      facts.needsConsent = entry.needsConsent
+      facts.isHeld = entry.awaitsErasure && releasedErasure != entry.latest.event.erasureID
+      facts.isOwner = isOwner
+      facts.tables = live.tables.flatMap { $0.isDamaged ? nil : $0.state.revision.number }
+      return facts
     }
   }
-
-  /// A build is swapped in once it lacks no more events than this, since new events wait while it takes the rest.
-  private static let swapDistance = 16_384
 
   public let name: ProjectionName
   let context: DeclaredContext
   let state: LockedValue<State>
   let sending = AsyncMutex()
   let appends: PendingAppends
-  private let pausing = AsyncMutex()
   /// Nil with PostgreSQL.
   let snapshots: TablesSnapshots?
-  private let counts: DeclaredCounts
+  let counts: DeclaredCounts
   /// Its position counts the changes of `state` and the commits.
   private let notifier: PositionNotifier
 
   var live: OpenGeneration? { state.withLock { $0.live.tables } }
+  var entry: DeclarationHistory.Entry { state.withLock { $0.entry } }
 
   init(_ entry: DeclarationHistory.Entry, _ context: DeclaredContext) {
     name = entry.latest.name
@@ -82,55 +98,70 @@ public final class DeclaredProjection: Sendable {
     snapshots = TablesSnapshots(of: name, context)
     appends = PendingAppends(on: context.loop)
     notifier = PositionNotifier(0, time: context.time)
-    state.withLock {
-      $0.maintenance.task = context.loop.spawn { [self] in await retry(\.maintenance, maintain) }
-      $0.snapshots.task = context.loop.spawn { [self] in await retry(\.snapshots, keepSnapshots) }
+    let maintenance = ProjectionMaintenance(projection: self)
+    reconsider {
+      $0.candidate.task = context.loop.spawn { [self] in await drive() }
+      $0.maintenance.task = context.loop.spawn { [self] in await retry(\.maintenance, maintenance.run) }
+      $0.snapshots.task = context.loop.spawn { [self] in await retry(\.snapshots, maintenance.keepSnapshots) }
     }
-    supervise()
   }
 
-  /// Takes a new revision. A build of an earlier one is given up.
+  /// Takes the present state of the declarations, and of this node's role.
   func declare(_ entry: DeclarationHistory.Entry) {
-    let hasWork = state.withLock { state in
-      let before = exchange(&state.entry, with: entry)
-      return before.latest.number != entry.latest.number
-        || entry.activated > max(before.activated, state.newestUsed, state.newestReady)
+    reconsider { state in
+      if state.entry.latest.number != entry.latest.number {
+        state.candidate.failure = nil
+        state.leaderFailure = nil
+      }
+      state.entry = entry
     }
-    if hasWork { supervise() }
   }
 
   func close(isDropped: Bool = false) async {
-    update { $0.lifeCycle.record(.closed) }
-    for side in [\State.maintenance, \.snapshots, \.build, \.live] { await endTask(side) }
+    reconsider { $0.lifeCycle.close() }
+    for side in [\State.maintenance, \.snapshots, \.candidate, \.live] { await endTask(side) }
     if isDropped, let live {
       do {
-        try await sendDeadLetters(of: live, holdsLog: state.withLock { $0.holdsLog }, commitsAlways: false)
+        try await ProjectionMaintenance(projection: self).sendDeadLetters(
+          of: live, holdsLog: state.withLock { $0.holdsLog }, commitsAlways: false)
       } catch {
         counts.logger.error("projection maintenance failed", ["cause": .error(error)])
       }
     }
     notifier.close()
-    for side in [\State.build, \.live] {
+    for side in [\State.candidate, \.live] {
       await context.close(state.withLock { $0[keyPath: side].tables.take() })
     }
   }
 
-  // MARK: Tasks
+  // MARK: State
 
   func update(_ change: (inout State) -> Void = { _ in }) {
     let (count, isReplaced) = state.withLock { state in
       let tables = state.live.tables
-      let chosen = state.chosen
       change(&state)
-      state.newestUsed = max(state.newestUsed, state.live.tables?.state.revision.number ?? 0)
       state.changes += 1
-      return (state.changes, state.live.tables !== tables || state.chosen != chosen)
+      return (state.changes, state.live.tables !== tables)
     }
     notifier.advance(to: count)
     if isReplaced { context.changes.increment() }
   }
 
-  /// Returns false if the condition does not hold in time.
+  /// Like `update`, for a change that concerns the life cycle. A step that is no longer wanted is cancelled.
+  func reconsider(_ change: (inout State) -> Void = { _ in }) {
+    let isOwner = context.log.acceptsAppends
+    var abandoned: Task<Void, Never>?
+    update { state in
+      change(&state)
+      state.lifeCycle.update(state.facts(isOwner: isOwner))
+      if state.lifeCycle.isClosed || state.running?.step != state.lifeCycle.step {
+        abandoned = state.running.take()?.task
+      }
+    }
+    abandoned?.cancel()
+  }
+
+  /// Returns false if the condition does not hold in time, or if the task is cancelled.
   func wait(atMost timeout: Duration, until condition: (State) -> Bool) async -> Bool {
     let deadline = context.time.monotonic.advanced(by: timeout)
     while true {
@@ -143,80 +174,139 @@ public final class DeclaredProjection: Sendable {
     }
   }
 
-  private func endTask(_ side: WritableKeyPath<State, Side>) async {
-    let task = state.withLock { $0[keyPath: side].task.take() }
-    task?.cancel()
-    await task?.value
-  }
-
-  /// Repeats work until it succeeds or the task is cancelled.
-  private func retry(_ side: WritableKeyPath<State, Side>, _ work: () async throws -> Void) async {
-    var backoff = Backoff(.milliseconds(20), upTo: .seconds(5))
-    while !Task.isCancelled {
-      let began = context.time.monotonic
-      let decisions = context.decisions(about: name)
-      guard case .failure(let error) = await Result<Void, any Error>({ try await work() }), !Task.isCancelled
-      else { return }
-      let previous = state.withLock { $0[keyPath: side].failure }
-      if previous.map({ "\($0)" }) != "\(error)" {
-        counts.common.failures.increment()
-        counts.logger.error(
-          side == \.maintenance || side == \.snapshots
-            ? "projection maintenance failed" : "projection stopped",
-          ["cause": .error(error)])
-      }
-      update { $0[keyPath: side].failure = error }
-      if let end = (error as? DeclaredProjectionError)?.compactedEnd {
-        snapshots?.noteCompaction(before: end)
-      }
-      if side == \.live { noteDamage(error) }
-      if previous == nil { backoff.reset() }
-      do {
-        if let failure = error as? ProjectionFailure {
-          while !context.skips(failure.offset, of: failure.partition, in: name) {
-            try await context.time.sleep(for: .milliseconds(100))
-          }
-        } else {
-          // A statement that keeps running into its limit must not occupy a core.
-          let wasted =
-            previous != nil && error is DeclaredProjectionError ? context.time.monotonic.since(began) : .zero
-          var pause = max(backoff.next(), min(wasted * 10, .seconds(60)))
-          while pause > .zero && context.decisions(about: name) == decisions {
-            try await context.time.sleep(for: min(pause, .milliseconds(100)))
-            pause -= .milliseconds(100)
-          }
-        }
-      } catch {
-        return
-      }
+  func wait(until condition: (State) -> Bool) async throws(CancellationError) {
+    while await !wait(atMost: .seconds(3600), until: condition) {
+      if Task.isCancelled { throw CancellationError() }
     }
-  }
-
-  private func clearFailure(_ side: WritableKeyPath<State, Side>) {
-    if state.withLock({ $0[keyPath: side].failure != nil }) { update { $0[keyPath: side].failure = nil } }
   }
 
   /// Has the tables in use rebuilt if an error shows them to be damaged, or if only a snapshot can bring them up to the log.
   func noteDamage(_ error: any Error) {
+    guard let live else { return }
     let isLeftBehind =
       error is DeclaredProjectionError
-      && (live?.state).flatMap { snapshots?.isNeeded(from: $0.positions, of: $0.revision) } == true
-    guard error.showsDamage || isLeftBehind, state.withLock({ $0.lifeCycle.recordDamage(error.engineError) })
-    else {
-      return
-    }
+      && snapshots?.isNeeded(from: live.state.positions, of: live.state.revision) == true
+    guard error.showsDamage || isLeftBehind, live.markDamaged() else { return }
     counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
-    supervise()
+    reconsider()
   }
 
-  // MARK: The tables in use
+  // MARK: Steps
 
-  func open(_ generation: Generation, creating revision: Revision? = nil) async throws
-    -> OpenGeneration
-  {
-    let tables = try await OpenGeneration(generation, creating: revision, context) { [weak self] in
-      self?.update()
+  private func drive() async {
+    while case let lifeCycle = state.withLock({ $0.lifeCycle }), !lifeCycle.isClosed {
+      if lifeCycle.isPaused { await stopApplying() } else { startApplying() }
+      let step = lifeCycle.step
+      let task = state.withLock { state in
+        guard !state.lifeCycle.isClosed, state.lifeCycle.step == step,
+          state.lifeCycle.isPaused == lifeCycle.isPaused
+        else { return Task<Void, Never>?.none }
+        state.running = (step, context.loop.spawn { [self] in await take(step) })
+        return state.running?.task
+      }
+      await task?.value
     }
+  }
+
+  private func take(_ step: Step) async {
+    let began = context.time.monotonic
+    let decisions = context.decisions(about: name)
+    let result = await Result<ProjectionLifeCycle.Outcome, any Error> { try await perform(step) }
+    var isNew = false
+    reconsider { state in
+      guard state.running.take() != nil else { return }
+      switch result {
+      case .success(let outcome):
+        state.lifeCycle.complete(outcome)
+        if step == state.failedStep || step == .install || step == .tidy { state.candidate.failure = nil }
+      case .failure(let error):
+        state.lifeCycle.complete(error.isStop ? .impossible : .failed)
+        guard state.lifeCycle.step == .backOff else { return }
+        isNew = state.candidate.failure.map { "\($0)" } != "\(error)"
+        state.pause = pause(
+          after: error, following: state.candidate.failure == nil ? nil : state.pause, since: began)
+        state.knownDecisions = decisions
+        state.candidate.failure = error
+        state.failedStep = step
+      }
+    }
+    if case .failure(let error) = result, isNew { report(error, as: "projection stopped") }
+  }
+
+  private func perform(_ step: Step) async throws -> ProjectionLifeCycle.Outcome {
+    switch step {
+    case .observe: try await TablesObserver(projection: self).run()
+    case .open: try await openTables()
+    case .build(let number): try await Candidate(number, of: self).build()
+    case .follow: try await builtCandidate().follow()
+    case .approach(let compares): return try await builtCandidate().approach(comparing: compares)
+    case .finish(let compares): return try await builtCandidate().finish(comparing: compares)
+    case .publish: try await builtCandidate().publish()
+    case .activate, .withdraw: try await record(step)
+    case .install: try await builtCandidate().install()
+    case .tidy: try await tidy()
+    case .backOff: try await backOff()
+    case .rest: try await wait { _ in false }
+    }
+    return .done
+  }
+
+  private func builtCandidate() throws -> Candidate {
+    guard let number = state.withLock({ $0.lifeCycle.builtRevision }) else { throw CancellationError() }
+    return try Candidate(number, of: self)
+  }
+
+  /// Clears the error of the running step, which has made progress.
+  func noteProgress() {
+    guard state.withLock({ $0.candidate.failure != nil && $0.failedStep == $0.running?.step }) else { return }
+    update { $0.candidate.failure = nil }
+  }
+
+  /// The registry may be waiting for this task with its lock held, as in a drop. So another task appends the event.
+  private func record(_ step: Step) async throws {
+    guard let registry = context.owner.withLock({ $0.registry }) else { throw EngineError.closed }
+    let outcome = LockedValue<Result<Void, any Error>?>(nil)
+    context.loop.spawn { [self] in
+      let result = await Result<Void, any Error> { try await registry.record(step, of: self) }
+      outcome.withLock { $0 = result }
+      update()
+    }
+    try await wait { _ in outcome.withLock { $0 != nil } }
+    try outcome.withLock { $0 }?.get()
+  }
+
+  private func tidy() async throws {
+    await stopComparing()
+    try await publishTablesInUse()
+    try await dropCandidates(keeping: nil)
+  }
+
+  func publishTablesInUse() async throws {
+    guard let tables = state.withLock({ $0.served }), !tables.isDamaged else { return }
+    try await context.models.publish(
+      tables.generation, tables.declaration.schema.relations, in: tables.store, at: context.time.wall)
+  }
+
+  /// Deletes unfinished generations, and returns the one of a revision that is to be resumed.
+  @discardableResult
+  func dropCandidates(keeping target: Revision?) async throws -> Generation? {
+    let abandoned = state.withLock { $0.candidate.tables.take() }
+    await context.close(abandoned)
+    let current = try await context.models.current(of: name)
+    let newer = try await context.models.generations(of: name).filter { $0.number > current?.number ?? 0 }
+    let kept = newer.last { $0.version == target?.number }
+    // If the record of the current generation was lost, any of the others may be the only copy of some rows.
+    for generation in newer
+    where generation != kept && (current != nil || generation == abandoned?.generation) {
+      try await context.models.drop(generation)
+    }
+    return kept
+  }
+
+  // MARK: Opening
+
+  func open(_ generation: Generation, creating revision: Revision? = nil) async throws -> OpenGeneration {
+    let tables = try await OpenGeneration(generation, creating: revision, context) { self.update() }
     do { try await tables.checkForLoss(in: context.log) } catch {
       await context.close(tables)
       throw error
@@ -224,70 +314,86 @@ public final class DeclaredProjection: Sendable {
     return tables
   }
 
-  private func openCurrent(of entry: DeclarationHistory.Entry) async throws {
-    defer { update { $0.lifeCycle.record(.opened) } }
+  private func openTables() async throws {
+    if live?.isObserved != true, try await wasRestored() {
+      await context.close(state.withLock { $0.candidate.tables.take() })
+      await replaceTables(by: nil)
+    }
+    if live?.isObserved == false { return }
     do {
-      guard live?.isObserved ?? true, let generation = try await context.models.current(of: name) else {
-        return
-      }
-      let tables = try await open(generation)
-      if entry.lostRecords > 0 && tables.state.revision.number > entry.latest.number {
-        await context.close(tables)
-        throw removal(of: tables.state.revision.number, from: entry)
-      }
-      // The tables of a dropped projection of the same name are not continued.
-      guard entry.revisions.contains(tables.state.revision) else { return await context.close(tables) }
-      update { $0.live.tables = tables }
-      resume()
+      await replaceTables(by: try await openCurrent())
     } catch let error where error.showsDamage {
       counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
       if case EngineError.damagedCatalogue = error { try await context.models.clearCurrent(of: name) }
+      await replaceTables(by: nil)
     }
   }
 
-  private func removal(of revision: Int, from entry: DeclarationHistory.Entry) -> DeclaredProjectionError {
-    DeclaredProjectionError(
-      "a repair has removed revision \(revision), which was in use",
-      hint:
-        "apply its file again, or return to revision \(entry.latest.number) with `varve replay --projection \(name)`"
-    )
+  private func openCurrent() async throws -> OpenGeneration? {
+    guard let generation = try await context.models.current(of: name) else { return nil }
+    let tables = try await open(generation)
+    let entry = entry
+    let revision = tables.state.revision
+    if entry.revisions.contains(revision) { return tables }
+    await context.close(tables)
+    if entry.lostRecords > 0 && revision.number > entry.latest.number {
+      throw entry.removal(of: revision.number)
+    }
+    // The tables of a dropped projection of the same name are not continued.
+    return nil
   }
 
   /// True if a database server has taken back commits or a swap, as it does in a restore.
-  private func wasRestored() async throws -> Bool {
+  func wasRestored() async throws -> Bool {
     guard snapshots == nil else { return false }
-    let (live, stopped) = state.withLock { ($0.live.tables, $0.build.failure == nil ? nil : $0.build.tables) }
+    let (live, stopped) = state.withLock {
+      ($0.live.tables, $0.candidate.failure == nil ? nil : $0.candidate.tables)
+    }
     for case let tables? in [live, stopped] where try await tables.hasLostCommits() { return true }
     guard let live else { return false }
     return try await context.models.current(of: name) != live.generation
   }
 
-  /// Closes the tables after a restore, so that the projection continues as it would after a restart.
-  private func closeIfRestored() async throws {
-    guard state.withLock({ $0.lifeCycle.phase == .suspectingRestore }) else { return }
-    if try await wasRestored() {
-      await endTask(\.live)
-      let open = state.withLock { [$0.live.tables.take(), $0.build.tables.take()] }
-      update {
-        $0.live.failure = nil
-        $0.runningRevision = 0
-        $0.lifeCycle.recordReplacement()
-      }
-      for tables in open { await context.close(tables) }
-    }
-    update { $0.lifeCycle.record(.restoreChecked) }
-  }
+  // MARK: The tables in use
 
-  private func resume() {
-    guard let tables = state.withLock({ $0.served }) else { return }
+  func replaceTables(by tables: OpenGeneration?) async {
+    await stopApplying()
+    var former: OpenGeneration?
     update { state in
-      if state.lifeCycle.isClosed { return }
+      former = exchange(&state.live.tables, with: tables)
+      if state.candidate.tables === tables { state.candidate.tables = nil }
       state.live.failure = nil
-      state.live.task = tables.store.loop.spawn { [self] in await retry(\.live) { try await follow(tables) } }
+      state.runningRevision = 0
+    }
+    if former !== tables { await context.close(former) }
+  }
+
+  private func startApplying() {
+    state.withLock { state in
+      guard state.live.task == nil, let tables = state.served, !tables.isObserved else { return }
+      state.live.task = tables.store.loop.spawn { [self] in
+        await retry(\.live) { try await apply(to: tables) }
+      }
     }
   }
 
-  private func follow(_ tables: OpenGeneration) async throws {
+  private func stopApplying() async { await endTask(\.live) }
+
+  /// Has the tables in use note the keys of the rows that they write. Their applier collects rows only if it starts that way.
+  func startComparing() async {
+    guard let live, live.changedKeys.withLock({ $0 == nil }) else { return }
+    await stopApplying()
+    live.changedKeys.withLock { $0 = .unknown }
+    if !state.withLock({ $0.lifeCycle.isPaused }) { startApplying() }
+  }
+
+  func stopComparing() async {
+    guard live?.changedKeys.withLock({ $0.take() }) != nil else { return }
+    await stopApplying()
+    startApplying()
+  }
+
+  private func apply(to tables: OpenGeneration) async throws {
     try await TablesApplier.with(tables.store, of: tables, counts: counts, context) { applier in
       let number = applier.state.revision.number
       func recordWorking() {
@@ -307,302 +413,70 @@ public final class DeclaredProjection: Sendable {
     }
   }
 
-  /// Runs `body` while no events are applied to the tables in use. Queries go on.
-  func paused<Output>(_ body: () async throws -> Output) async rethrows -> Output {
-    await pausing.lock()
-    defer { pausing.unlock() }
-    await endTask(\.live)
-    update { $0.live.failure = nil }
-    defer { resume() }
-    return try await body()
+  // MARK: Failures
+
+  private func endTask(_ side: WritableKeyPath<State, Side>) async {
+    let task = state.withLock { $0[keyPath: side].task.take() }
+    task?.cancel()
+    await task?.value
   }
 
-  private func publish(_ tables: OpenGeneration) async throws {
-    try await context.models.publish(
-      tables.generation, tables.declaration.schema.relations, in: tables.store, at: context.time.wall)
+  private func report(_ error: any Error, as message: String) {
+    counts.common.failures.increment()
+    counts.logger.error(message, ["cause": .error(error)])
+    if let end = (error as? DeclaredProjectionError)?.compactedEnd { snapshots?.noteCompaction(before: end) }
   }
 
-  // MARK: New revisions
-
-  func supervise() {
-    update { state in
-      if state.lifeCycle.isClosed { return }
-      let former = state.build.task
-      let entry = state.entry
-      state.build.failure = nil
-      state.leaderFailure = nil
-      state.build.task = context.loop.spawn { [self] in
-        former?.cancel()
-        await former?.value
-        clearFailure(\.build)
-        await retry(\.build) { try await converge(on: entry) }
+  /// Repeats work until it succeeds or the task is cancelled.
+  private func retry(_ side: WritableKeyPath<State, Side>, _ work: () async throws -> Void) async {
+    var pause = Duration.zero
+    while !Task.isCancelled {
+      let began = context.time.monotonic
+      let decisions = context.decisions(about: name)
+      guard case .failure(let error) = await Result<Void, any Error>({ try await work() }), !Task.isCancelled
+      else { return }
+      let previous = state.withLock { $0[keyPath: side].failure }
+      if previous.map({ "\($0)" }) != "\(error)" {
+        report(error, as: side == \.live ? "projection stopped" : "projection maintenance failed")
       }
+      update { $0[keyPath: side].failure = error }
+      if side == \.live { noteDamage(error) }
+      pause = self.pause(after: error, following: previous == nil ? nil : pause, since: began)
+      do { try await wait(pause, after: error, knowing: decisions) } catch { return }
     }
   }
 
-  private func converge(on entry: DeclarationHistory.Entry) async throws {
-    // The tables are opened even without Kafka, and whatever reads events reports the error.
-    try? await entry.latest.refreshSources(in: context.log)
-    try await observe(entry)
-    try await closeIfRestored()
-    let former = live
-    try await openCurrent(of: entry)
-    if let former, former.isObserved {
-      update {
-        if $0.live.tables === former {
-          $0.live.tables = nil
-          $0.live.failure = nil
-        }
-      }
-      await context.close(former)
-    }
-    let target = entry.latest
-    if entry.activated > target.number { throw removal(of: entry.activated, from: entry) }
-    switch try await revise(to: target) {
-    case .stop: return
-    case .rebuild, .swap: try await build(target)
-    case .keep, .revise:
-      try await dropBuilds(keeping: nil)
-      clearFailure(\.build)
-    }
+  private func backOff() async throws {
+    let (error, pause, decisions) = state.withLock { ($0.candidate.failure, $0.pause, $0.knownDecisions) }
+    if let error { try await wait(pause, after: error, knowing: decisions) }
   }
 
-  /// Returns the step that brings the tables in use to a revision, and takes the step if it needs no other generation.
-  private func revise(to target: Revision) async throws -> TablesLifeCycle.Step {
-    guard let live else { return .rebuild }
-    let goal = try live.goal(target)
-    let step = state.withLock { $0.lifeCycle.step(towards: goal) }
-    if step == .revise, try await !adopt(target, in: live) { return .rebuild }
-    if step == .keep || step == .revise { try await publish(live) }
-    return step
-  }
-
-  /// Returns false if the revision needs new tables after all.
-  private func adopt(_ target: Revision, in live: OpenGeneration) async throws -> Bool {
-    let accepted = try target.acceptedEnd(in: context.log)
-    while needsActivation(target) && !(context.log.acceptsAppends && live.state.positions.reaches(accepted)) {
-      if state.withLock({ $0.served == nil || $0.live.failure != nil && !accepted.isEmpty }) { return false }
-      try await context.time.sleep(for: Self.activationInterval)
-    }
-    return try await paused {
-      if needsActivation(target) {
-        guard try live.state.positions.reaches(target.acceptedEnd(in: context.log)),
-          try live.goal(target) == .sameRows
-        else { return false }
-        try await activate(target)
-      }
-      return try await live.adopt(target)
-    }
-  }
-
-  /// Deletes unfinished generations, and returns the one of a revision that is to be resumed.
-  @discardableResult
-  private func dropBuilds(keeping target: Revision?) async throws -> Generation? {
-    let abandoned = state.withLock { $0.build.tables.take() }
-    await context.close(abandoned)
-    let current = try await context.models.current(of: name)
-    let newer = try await context.models.generations(of: name).filter { $0.number > current?.number ?? 0 }
-    let kept = newer.last { $0.version == target?.number }
-    // If the record of the current generation was lost, any of the others may be the only copy of some rows.
-    for generation in newer
-    where generation != kept && (current != nil || generation == abandoned?.generation) {
-      try await context.models.drop(generation)
-    }
-    return kept
-  }
-
-  private func build(_ target: Revision) async throws {
-    do {
-      update { $0.buildStart = nil }
-      try await target.refreshSources(in: context.log, isFull: true)
-      let tables: OpenGeneration
-      do {
-        let opened = try await openBuild(of: target)
-        update { $0.buildStart = (context.time.monotonic, opened.state.positions) }
-        try await fill(opened)
-        tables = opened
-      } catch let error where !error.showsDamage && !Task.isCancelled {
-        if try await fallBack(from: target, after: error) { return try await build(target) }
-        guard error is ProjectionFailure, let stopped = state.withLock({ $0.build.tables }),
-          hasNothingBetter(than: stopped)
-        else { throw error }
-        tables = stopped
-      }
-      try await swap(to: tables)
-    } catch let error where error.showsDamage {
-      if case EngineError.damagedCatalogue = error { try await context.models.clearCurrent(of: name) }
-      if let damaged = try await dropBuilds(keeping: target) { try await context.models.drop(damaged) }
-      throw error
-    }
-  }
-
-  /// Brings new tables close enough to the end of the log for a swap.
-  func fill(_ tables: OpenGeneration) async throws {
-    try await tables.clearChangeStamps()
-    try await hold(tables.state.positions, onlyIfEarlier: true)
-    try await MemoryBuild(tables: tables, context: context).run { self.clearFailure(\.build) }
-    while try await catchUp(tables, to: tables.state.reachableEnds(in: context.log)) > Self.swapDistance {}
-  }
-
-  /// Tables that have stopped at an event are used if there are no better ones.
-  private func hasNothingBetter(than stopped: OpenGeneration) -> Bool {
-    guard let old = live?.state else { return true }
-    let number = stopped.state.revision.number
-    if state.withLock({ $0.served == nil && $0.active == number }) { return true }
-    return old.failure != nil && old.revision.topics == stopped.state.revision.topics
-      && stopped.state.positions.reaches(old.positions)
-  }
-
-  private func openBuild(of target: Revision) async throws -> OpenGeneration {
-    var begun = state.withLock { $0.build.tables }
-    // An emptied database lacks the tables of the last attempt. Opening them again creates them, or reports the error.
-    if let store = begun?.store, store.isPostgres, (try? await store.state()) == nil {
-      begun = nil
-    }
-    if begun?.state.revision != target {
-      begun = nil
-      if let unfinished = try await dropBuilds(keeping: target) {
-        begun = try await openBuild(unfinished, of: target)
-      }
-    }
-    if let begun, snapshots?.isNeeded(from: begun.state.positions, of: target) != true { return begun }
-    if let restored = try await snapshots?.restore(target) {
-      await context.close(state.withLock { $0.build.tables.take() })
-      return try await openBuild(restored, of: target, isRestored: true)
-    }
-    if let begun { return begun }
-    if state.withLock({ $0.active >= target.number }) && context.log.hasCompactedAway(eventsOf: target) {
-      throw DeclaredProjectionError(
-        "the tables of \(name) are lost, and its compacted topic would give other rows",
-        hint:
-          "`varve recover` takes them from the backup, and `varve replay --projection \(name) --accept-loss` builds new ones"
-      )
-    }
-    return try await openBuild(
-      try await context.models.newGeneration(of: name, version: target.number), of: target)
-  }
-
-  private func openBuild(_ generation: Generation, of target: Revision, isRestored: Bool = false) async throws
-    -> OpenGeneration
+  /// - Parameter previous: the pause after the previous attempt, if that attempt has failed too.
+  private func pause(after error: any Error, following previous: Duration?, since began: MonotonicInstant)
+    -> Duration
   {
-    let tables = try await open(generation, creating: target)
-    update { $0.build.tables = tables }
-    if isRestored && tables.state.revision != target {
-      _ = try await tables.adopt(target)
-    }
-    guard tables.state.revision == target else {
-      throw DatabaseError.damaged(target: "\(generation)", findings: ["it was built from another log"])
-    }
-    return tables
+    guard let previous else { return .milliseconds(20) }
+    // A statement that keeps running into its limit must not occupy a core.
+    let wasted = error is DeclaredProjectionError ? context.time.monotonic.since(began) : .zero
+    return max(min(previous * 2, .seconds(5)), min(wasted * 10, .seconds(60)))
   }
 
-  /// Returns the number of offsets that the tables lacked.
-  @discardableResult
-  private func catchUp(_ tables: OpenGeneration, to goal: Positions) async throws -> Int {
-    try await TablesApplier.with(tables.store, of: tables, context) { applier in
-      let distance = applier.state.positions.distance(to: goal)
-      while !applier.state.positions.reaches(goal) {
-        try await applier.step(taking: self.context.buildTurns)
-        self.clearFailure(\.build)
-      }
-      return distance
-    }
-  }
-
-  func swap(to tables: OpenGeneration) async throws {
-    let old = live
-    let revision = tables.state.revision
-    while needsActivation(revision) && !context.log.acceptsAppends {
-      try await catchUp(tables, to: try revision.acceptedEnd(in: context.log))
-      try await context.time.sleep(for: Self.activationInterval)
-    }
-    try await paused {
-      if needsActivation(revision) {
-        try await catchUp(tables, to: try revision.acceptedEnd(in: context.log))
-        try await activate(revision)
-      }
-      // Readers have seen the old positions, which must not go back.
-      var goal = try tables.state.revision.ends(in: context.log)
-      for (partition, end) in goal { goal[partition] = min(end, old?.state.positions[partition] ?? 0) }
-      if tables.state.failure == nil && !tables.state.positions.reaches(goal) {
-        try await catchUp(tables, to: goal)
-      }
-      try await tables.store.loop.runUncancelled { [self] in
-        try await publish(tables)
-        try await context.models.makeCurrent(tables.generation)
-      }
-      update {
-        $0.live.tables = tables
-        $0.build.tables = nil
-        $0.build.failure = nil
-        $0.lifeCycle.recordReplacement()
-      }
-    }
-    counts.logger.info("switched to rebuilt read model", ["tables": .describing(tables.generation)])
-    await context.close(old)
-  }
-}
-
-// MARK: Fallback
-
-/// While the build of the latest revision is stopped, an earlier one stays active. A node that has lost its tables, or has missed
-/// that revision, builds it.
-extension DeclaredProjection {
-  /// Returns true if the tables in use were replaced or revised.
-  private func fallBack(from target: Revision, after error: any Error) async throws -> Bool {
-    guard error.isStop || context.log.hasDeleted(from: target.start, of: target) else { return false }
-    let (active, intact) = state.withLock { state in
-      (
-        state.entry.revisions.last { $0.number == state.active },
-        state.lifeCycle.damage == nil ? state.live.tables : nil
-      )
-    }
-    guard let active, active.number < target.number, intact?.state.revision.number != active.number else {
-      return false
-    }
-    // Rights may have been granted while the projection had no tables from one of the node's own topics.
-    let known = target.topics + topics
-    guard active.topics.allSatisfy({ known.contains($0) || !context.isWrittenByNode($0) }) else {
-      return false
-    }
-    let step = try await revise(to: active)
-    guard step == .rebuild else { return step == .revise }
-    var generation = try await snapshots?.restore(active)
-    if generation == nil && !context.log.hasDeleted(from: active.start, of: active) {
-      generation = try await context.models.newGeneration(of: name, version: active.number)
-    }
-    guard let generation else { return false }
-    do { try await use(generation, of: active) } catch let error where error.isStop { return false }
-    return true
-  }
-
-  /// Fills a new generation beside the stopped build, and swaps it in. It is deleted if that fails.
-  private func use(_ generation: Generation, of revision: Revision) async throws {
-    var opened: OpenGeneration?
-    do {
-      let tables = try await open(generation, creating: revision)
-      opened = tables
-      if tables.state.revision != revision { _ = try await tables.adopt(revision) }
-      do { try await fill(tables) } catch let stop as ProjectionFailure {
-        guard hasNothingBetter(than: tables) else { throw stop }
-      }
-      let stopped = state.withLock { $0.build.tables }
-      try await swap(to: tables)
-      await context.close(stopped)
-    } catch {
-      await context.close(opened)
-      try await context.loop.runUncancelled { [self] in
-        if try await context.models.current(of: name) != generation {
-          try await context.models.drop(generation)
-        }
-      }
-      throw error
+  /// Waits for a pause to end, or for a new decision of an operator. Only such a decision gets tables past a rejected event.
+  private func wait(_ pause: Duration, after error: any Error, knowing decisions: [OperatorDecision])
+    async throws
+  {
+    let end = error is ProjectionFailure ? .never : context.time.monotonic.advanced(by: pause)
+    while context.time.monotonic < end {
+      let watch = AppendWatch(context.changes)
+      if context.decisions(about: name) != decisions { return }
+      try await watch.wait(on: EventLoop.current ?? context.loop, until: end)
     }
   }
 }
 
 extension Error {
-  fileprivate var isStop: Bool { self is ProjectionFailure || self is DeclaredProjectionError }
+  /// True if the events or the declaration are the cause, and not the machine.
+  var isStop: Bool { self is ProjectionFailure || self is DeclaredProjectionError }
 }
 
 // MARK: Following
@@ -704,257 +578,5 @@ struct SnapshotSearch {
 extension Positions {
   init(of tokens: [ConsistencyToken]) {
     self.init(tokens.map { ($0.partition, $0.next.value) }, uniquingKeysWith: Swift.max)
-  }
-}
-
-// MARK: Maintenance
-
-/// The tasks that take snapshots, send dead letters and hold back retention.
-extension DeclaredProjection {
-  /// A hold is one such interval behind the tables, because a power cut may take back SQLite's latest commits.
-  private static let holdInterval = Duration.seconds(60)
-
-  private func keepSnapshots() async throws {
-    guard let snapshots else { return }
-    // Each attempt may fill the disk for a moment.
-    if state.withLock({ $0.snapshots.failure != nil }) {
-      try await context.time.sleep(for: context.settings.snapshotInterval / 10)
-    }
-    try await snapshots.readNewest()
-    var pause = Duration.zero
-    while true {
-      try await context.time.sleep(until: context.time.tick(in: .seconds(1) + exchange(&pause, with: .zero)))
-      guard let live, state.withLock({ $0.lifeCycle.damage == nil }) else { continue }
-      let began = context.time.monotonic
-      do {
-        // Copying takes a tenth of the time at most.
-        if try await snapshots.takeIfDue(of: live) { pause = context.time.monotonic.since(began) * 9 }
-      } catch {
-        guard live === self.live else { continue }
-        guard error.showsDamage else { throw error }
-        noteDamage(error)
-      }
-      clearFailure(\.snapshots)
-    }
-  }
-
-  /// The positions of the snapshot for which retention has to wait. Snapshots that fail must not keep it from freeing the disk.
-  private var snapshotHold: Positions? {
-    guard let revision = live?.state.revision, context.log.removesEvents(of: revision),
-      state.withLock({ $0.snapshots.failure == nil })
-    else { return nil }
-    return snapshots?.base(of: revision)
-  }
-
-  private func maintain() async throws {
-    var held = Positions()
-    var heldAt = context.time.monotonic
-    var movedAt = context.time.monotonic
-    var seen = Positions()
-    while true {
-      try await context.time.sleep(until: context.time.tick(in: .seconds(1)))
-      await observeBuild()
-      if context.engine.observesTables || live?.isObserved == true { continue }
-      // The other tasks report a database that cannot be reached.
-      if (try? await wasRestored()) == true, state.withLock({ $0.lifeCycle.record(.restoreSuspected) }) {
-        supervise()
-      }
-      let now = context.time.monotonic
-      let open = state.withLock { [$0.live.tables, $0.build.tables].compactMap { $0 } }
-      let positions = open.reduce(Positions()) { $0.merging($1.state.positions, uniquingKeysWith: min) }
-      let hasMoved = exchange(&seen, with: positions) != positions
-      if hasMoved || state.withLock({ $0.live.failure == nil && $0.build.failure == nil }) { movedAt = now }
-      // Unlike events that retention has deleted, a tombstone that compaction has removed would never be missed.
-      let holdsLog =
-        now.since(movedAt) < context.settings.heldFor
-        || open.contains { context.log.compactsEvents(of: $0.state.revision) }
-      let isDue = now.since(heldAt) >= Self.holdInterval
-      if !holdsLog {
-        try await context.log.release(try Self.consumer(of: name))
-      } else if let base = snapshotHold {
-        var behind = positions
-        for (partition, position) in positions { behind[partition] = min(position, base[partition] ?? 0) }
-        try await hold(behind, onlyIfEarlier: false)
-        if isDue {
-          held = positions
-          heldAt = now
-        }
-      } else if isDue {
-        var behind = positions
-        for (partition, position) in positions { behind[partition] = min(position, held[partition] ?? 0) }
-        if !open.isEmpty { try await hold(behind, onlyIfEarlier: false) }
-        held = positions
-        heldAt = now
-      } else {
-        try await hold(positions, onlyIfEarlier: true)
-      }
-      if let live {
-        do {
-          try await shareError()
-          try await sendDeadLetters(of: live, holdsLog: holdsLog, commitsAlways: isDue)
-          if hasMoved {
-            let size = try await live.store.change { try await $0.reader.size() }
-            state.withLock { $0.sizeBytes = size }
-          }
-        } catch  where live !== self.live {
-          // The tables were swapped meanwhile.
-          continue
-        }
-      }
-      update {
-        $0.holdsLog = holdsLog
-        $0.maintenance.failure = nil
-      }
-    }
-  }
-
-  private func sendDeadLetters(of tables: OpenGeneration, holdsLog: Bool, commitsAlways: Bool) async throws {
-    guard context.log.acceptsAppends, state.withLock({ $0.served != nil }) else { return }
-    await sending.lock()
-    defer { sending.unlock() }
-    let consumer = try DeadLetterSender.consumer(of: name)
-    let commit = tables.commit
-    let topic = holdsLog ? commit.declaration.errorPolicy.deadLetters : nil
-    if let topic {
-      // The configuration or the topic may have changed since the declaration was checked.
-      try context.requireWritable(topic)
-      try await DeadLetterSender(projection: name, topic: topic, log: context.log).sendNew(
-        of: tables, commitsAlways: commitsAlways)
-    }
-    guard commit.state.revision.number == state.withLock({ $0.entry.latest.number }) else { return }
-    try await context.log.release(consumer, except: topic.map { commit.state.revision.topics + [$0] } ?? [])
-  }
-
-  static func consumer(of projection: ProjectionName) throws -> ConsumerName {
-    try ConsumerName(DeclarationHistory.consumerPrefix + projection.text)
-  }
-
-  /// Keeps retention from deleting the events from some positions on.
-  private func hold(_ positions: Positions, onlyIfEarlier: Bool) async throws {
-    let log = context.log
-    let consumer = try Self.consumer(of: name)
-    // In a cluster, a position of this kind belongs to one node, as tables in SQLite do.
-    let kind: ConsumerKind = log.replica != nil && context.models.snapshotStore != nil ? .snapshot : .consumer
-    let topics = Set(positions.keys.map(\.topic)).filter(log.hasTopic)
-    for partition in try topics.flatMap({ try log.topic($0).partitions }) {
-      let position = min(LogOffset(positions[partition.id, default: 0]), partition.extent().end)
-      if let stored = log.position(of: consumer, in: partition.id)?.position,
-        stored == position || onlyIfEarlier && stored < position
-      {
-        continue
-      }
-      try await log.commit(consumer, partition.id, position: position, kind: kind, durability: .written)
-    }
-    if !onlyIfEarlier { try await log.release(consumer, except: Array(topics)) }
-  }
-}
-
-// MARK: Observing
-
-/// With PostgreSQL, a follower in a cluster serves the tables that the leader writes.
-extension DeclaredProjection {
-  /// The longest time for which progress after a long standstill goes unnoticed.
-  private static let pauseMaximum = Duration.milliseconds(250)
-  /// The time between two looks at the whole state, which costs much more than the positions.
-  private static let stateInterval = Duration.seconds(1)
-
-  private static let lostTables = DeclaredProjectionError(
-    "the database has lost the tables or their newest rows",
-    hint: "`varve projections list` on the leader shows whether they are being rebuilt")
-
-  /// Returns when this node has taken over the tables as the leader.
-  func observe(_ entry: DeclarationHistory.Entry) async throws {
-    var backoff = Backoff(.milliseconds(5), upTo: Self.pauseMaximum)
-    var due = context.time.monotonic
-    var misses = 0
-    while true {
-      var watch = AppendWatch(context.changes)
-      if try await context.engine.claimTables() { return }
-      if context.time.monotonic >= due {
-        // A single miss may be a drop that has yet to arrive in this node's log.
-        misses = try await observeState(of: entry) ? 0 : misses + 1
-        update {
-          $0.lifeCycle.record(.observed)
-          $0.live.failure = misses > 1 ? Self.lostTables : $0.live.tables?.state.storedFailure
-        }
-        due = context.time.tick(in: Self.stateInterval)
-      }
-      watch.add(try live?.state.revision.partitions(in: context.log) ?? [])
-      guard let live, try !live.state.positions.reaches(live.state.revision.ends(in: context.log)) else {
-        clearFailure(\.build)
-        try await watch.wait(on: context.loop, until: due)
-        continue
-      }
-      if try await live.observePositions() { backoff.reset() }
-      clearFailure(\.build)
-      try await context.time.sleep(for: backoff.next())
-    }
-  }
-
-  /// Returns false if the database lacks what this node has seen there.
-  private func observeState(of entry: DeclarationHistory.Entry) async throws -> Bool {
-    guard let generation = try await context.models.current(of: name) else { return live == nil }
-    let old = live
-    let seen = old?.state
-    func isSetBack(_ new: TablesState) -> Bool {
-      seen.map {
-        new.revision.number < $0.revision.number
-          || new.revision == $0.revision && !new.positions.reaches($0.positions)
-      } ?? false
-    }
-    func isUsable(_ new: TablesState) -> Bool {
-      // The tables may belong to a dropped projection of the same name, or to a revision that has yet to arrive in this node's log.
-      guard entry.revisions.contains(new.revision) else { return false }
-      // After a loss of commits, the known positions make queries fail until the leader has applied the events again.
-      return !isSetBack(new) || new.revision == seen?.revision && new.failure != nil
-    }
-    if let old, old.generation == generation {
-      let new = try await old.store.state()
-      if isUsable(new) { try old.recordCommit(new) }
-      return !isSetBack(new)
-    }
-    let tables = try await OpenGeneration(generation, creating: nil, isObserved: true, context) {
-      [weak self] in
-      self?.update()
-    }
-    guard isUsable(tables.state) else {
-      await context.close(tables)
-      return !isSetBack(tables.state)
-    }
-    update { $0.live.tables = tables }
-    await context.close(old)
-    return true
-  }
-
-  /// Asks the leader whether its build has stopped. Such a build may have no tables that could store the error.
-  private func observeBuild() async {
-    var cause = ""
-    if let fetch = context.settings.fetchBuildFailure, context.engine.observesTables,
-      state.withLock({ $0.mayNeedBuild })
-    {
-      // The node reports a missing leader itself, and the last response holds meanwhile.
-      guard let response = await fetch(name) else { return }
-      cause = response
-    }
-    let failure = cause.isEmpty ? nil : DeclaredProjectionError(cause)
-    if state.withLock({ $0.leaderFailure != failure }) { update { $0.leaderFailure = failure } }
-  }
-
-  /// Stores a limit or a loss that has stopped the leader, so that the followers report it too.
-  private func shareError() async throws {
-    let live = state.withLock { $0.live }
-    guard context.log.replica != nil, let tables = live.tables, tables.store.isPostgres else { return }
-    let text = (live.failure as? DeclaredProjectionError)?.description ?? ""
-    let stored = tables.sharedError.withLock { $0 } ?? tables.state.values[TablesState.Key.error] ?? ""
-    if text == stored { return }
-    try await tables.store.change { try $0.writer.setState(TablesState.Key.error, ByteBuffer(text)) }
-    tables.sharedError.withLock { $0 = text }
-  }
-}
-
-extension TablesState {
-  fileprivate var storedFailure: (any Error)? {
-    guard let text = values[Key.error], !text.isEmpty else { return failure }
-    return DeclaredProjectionError(text)
   }
 }

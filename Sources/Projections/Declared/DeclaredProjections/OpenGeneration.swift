@@ -30,12 +30,16 @@ final class OpenGeneration: Sendable {
   let hasPublished = LockedValue(false)
   /// The last text that `shareError` has stored.
   let sharedError = LockedValue<String?>(nil)
+  /// Nil unless the tables are being compared with others.
+  let changedKeys = LockedValue<ChangedKeys?>(nil)
+  private let damage = LockedValue(false)
   private let last: LockedValue<(commit: Commit, isOutdated: Bool)>
   private let onCommit: @Sendable () -> Void
 
   var commit: Commit { last.withLock { $0.commit } }
   var state: TablesState { commit.state }
   var declaration: Declaration { commit.declaration }
+  var isDamaged: Bool { damage.withLock { $0 } }
 
   init(
     _ generation: Generation, creating revision: Revision?, isObserved: Bool = false,
@@ -124,38 +128,48 @@ final class OpenGeneration: Sendable {
     }
   }
 
-  func goal(_ target: Revision) throws -> TablesLifeCycle.Goal {
-    if state.revision.number == target.number { return .reached }
-    if case .rebuild = state.change(from: declaration, to: try target.parse(), of: target) {
-      return .otherRows
-    }
-    return .sameRows
+  /// Returns true if the tables counted as intact until now. Tables that have once shown damage are never kept, since another
+  /// attempt may not touch the damaged page.
+  func markDamaged() -> Bool { damage.withLock { !exchange(&$0, with: true) } }
+
+  func reloadState() async throws { try recordCommit(try await store.state()) }
+
+  /// True if a revision would give the rows that the tables have.
+  func canAdopt(_ target: Revision) throws -> Bool {
+    if state.revision.number >= target.number { return state.revision.number == target.number }
+    if case .rebuild = state.change(from: declaration, to: try target.parse(), of: target) { return false }
+    return true
   }
 
-  /// Brings the tables to another revision if that leaves their rows as they are. No applier may be running.
-  func adopt(_ revision: Revision) async throws -> Bool {
-    try recordCommit(try await store.state())
+  /// Creates the indexes and views of a revision that the tables can adopt. Readers can block this. It can be repeated.
+  func prepare(for revision: Revision) async throws {
+    let new = try revision.parse()
+    guard case .inPlace(let dropped, let created) = state.change(from: declaration, to: new, of: revision)
+    else {
+      return
+    }
+    try await store.change { tables in
+      for index in dropped + created.map(\.name) {
+        let sql = "DROP INDEX IF EXISTS \(DynamicSQL.quoted(index))"
+        try await tables.run(DialectSQL(sqlite: sql, postgres: sql))
+      }
+      try await tables.replaceViews(new.schema.relations)
+      for index in created { try await tables.run(index.create) }
+    }
+  }
+
+  /// Brings prepared tables to their revision. No applier may be running.
+  func adopt(_ revision: Revision) async throws {
     let old = declaration
     let new = try revision.parse()
-    let change = state.change(from: old, to: new, of: revision)
-    if case .rebuild = change { return false }
     try await store.change { tables in
-      if case .inPlace(let dropped, let created) = change {
-        for index in dropped {
-          let sql = "DROP INDEX \(DynamicSQL.quoted(index))"
-          try await tables.run(DialectSQL(sqlite: sql, postgres: sql))
-        }
-        try await tables.replaceViews(new.schema.relations)
-        for index in created { try await tables.run(index.create) }
-      }
       for (table, filters) in old.schema.changes where new.schema.changes[table] != filters {
         try tables.writer.setState(TablesState.Key.changes(of: table), ByteBuffer())
       }
       try tables.writer.setFailure(nil)
       try tables.writer.setRevision(revision)
     }
-    try recordCommit(try await store.state())
-    return true
+    try await reloadState()
   }
 
   /// A build publishes no changes, so tables from a snapshot have to be compared with their topics like any others.
@@ -193,6 +207,6 @@ final class OpenGeneration: Sendable {
     try await store.change {
       for (key, value) in changed { try $0.writer.setState(key, ByteBuffer(value)) }
     }
-    try recordCommit(try await store.state())
+    try await reloadState()
   }
 }

@@ -40,8 +40,8 @@ final class OrderedReader {
   private(set) var overtaken: Set<PartitionID> = []
   let transactions: TransactionIndex
   let external: ExternalReader
-  /// The records that a trial leaves out.
-  var erased: [TopicName: RecordErasure.Predicate] = [:]
+  /// The records that are read as if they were erased.
+  var erased: [PartitionID: RecordErasure.Predicate] = [:]
   /// The topics of which the tables need every event. The leader may have compacted such a topic while this node was away.
   var historyTopics: Set<TopicName> = []
 
@@ -219,7 +219,7 @@ final class OrderedReader {
     do throws(LogError) {
       var subscription = try partition.subscription(from: LogOffset(position), options: options)
       let queue = BatchQueue(partition) { _ in try await subscription.nextIfAny() }
-      queue.isErased = erased[id.topic]
+      queue.isErased = erased[id]
       queues[id] = queue
       return queue
     } catch {
@@ -236,6 +236,11 @@ final class OrderedReader {
     try await external.check(positions)
     if !isOrderFree, try await readOrder() { return true }
     if let limits {
+      // The plan of a revision with other topics has no order yet.
+      if !isOrderFree && limits.count > 1 && !log.hasTopic(revision.orderTopic) {
+        steps = try await merge(upTo: limits)[...]
+        if !steps.isEmpty { return true }
+      }
       // A free order is replayed differently on purpose, so that a verification shows handlers that depend on the order.
       steps = limits.sorted { $0.key > $1.key }.map { ($0.key, $0.value) }[...]
       return true

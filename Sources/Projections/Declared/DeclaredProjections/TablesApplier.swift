@@ -66,7 +66,7 @@ final class TablesApplier {
     try await store.loop.run {
       let applier = try TablesApplier(
         store, try await store.state(), generation, counts, context, sizeBytesMaximum)
-      if counts == nil { try await context.awaitErasures(in: applier.state.revision.topics) }
+      if generation == nil { try await context.awaitErasures(in: applier.state.revision.topics) }
       applier.input.value.reader.limits = limits
       applier.input.value.reader.openTransactions = open
       return try await withCleanup {
@@ -105,8 +105,9 @@ final class TablesApplier {
     }
     var limits = context.settings.limits
     limits.sizeBytesMaximum = min(limits.sizeBytesMaximum, sizeBytesMaximum)
-    runner = HandlerRunner(
-      declaration, observing: publishers.map(\.relation), limits: limits)
+    let isCompared = generation?.changedKeys.withLock { $0 != nil } == true
+    let observed = isCompared ? declaration.schema.relations : publishers.map(\.relation)
+    runner = HandlerRunner(declaration, observing: observed, limits: limits)
     runner.isRemote = store.isPostgres
     runner.clock = context.time
     if generation != nil { runner.timer = HandlerTimer(declaration, in: store, context) }
@@ -119,13 +120,21 @@ final class TablesApplier {
       reader.historyTopics = Set(declaration.topics.filter(declaration.needsHistory))
     }
     input = ThreadConfined((reader, HandlerDecoder(declaration)))
+    if let erasure = context.history.withLock({ $0.erasure(of: state.revision) }) { leaveOut(erasure) }
   }
 
   // MARK: Reading
 
-  /// Makes a trial pass over records as if they were erased. Call it before the first step.
-  func leaveOut(_ records: @escaping RecordErasure.Predicate, of topic: TopicName) {
-    input.value.reader.erased[topic] = records
+  /// Passes over the records of an erasure, which the log may still have. Call it before the first step.
+  func leaveOut(_ erasure: ErasureStep) {
+    for topic in erasure.topics(in: context.log) {
+      for id in topic.partitions.map(\.id) {
+        let end = erasure.end(of: id.index, in: topic)
+        guard state.positions[id, default: 0] < end else { continue }
+        let records = ErasedRecords(in: topic.id, [(erasure, end)])
+        input.value.reader.erased[id] = { records.contains($0) }
+      }
+    }
   }
 
   /// Applies the next events, or waits for some.
@@ -177,6 +186,7 @@ final class TablesApplier {
       chunk = try await Self.read(input.value.reader, input.value.decoder, after: readBoundary)
     }
     rejectCostlyEvents(in: &chunk.decoded)
+    rejectUnknownAcceptedEvents(in: &chunk.decoded)
     readBoundary = chunk.boundary
     overtaken = chunk.overtaken
     guard chunk.decoded.events.count >= 4096 || chunk.decoded.isEnough else { return chunk }
@@ -261,6 +271,14 @@ final class TablesApplier {
     }
   }
 
+  /// An event that a guard has accepted must not be left out without a trace.
+  private func rejectUnknownAcceptedEvents(in decoded: inout DecodedEvents) {
+    guard let guardedFrom = state.revision.guardedFrom else { return }
+    for (index, event) in decoded.events.enumerated() where event.isUnknown && event.offset >= guardedFrom {
+      decoded.faults[index] = .init(kind: "unknown", cause: "no handler takes this type")
+    }
+  }
+
   /// After a rollback, the transaction is repeated up to the last boundary before the event that has caused the rollback.
   private func apply(_ chunk: inout Chunk, taking turns: AsyncSemaphore?) async throws {
     let isWhole = chunk.boundary >= commitBoundary
@@ -324,27 +342,31 @@ final class TablesApplier {
       guard let index = event(exceeding: limit) else { throw try await explain(limit) }
       throw try await explain(limit, at: chunk.decoded.rejected(index, because: limit.description))
     }
+    generation?.changedKeys.withLock { if $0 != nil { $0 = .unknown } }
     try generation?.recordCommit(state)
   }
 
   /// The first event that neither the declaration nor an operator allows the projection to pass.
+  ///
+  /// The events that an earlier revision has accepted are passed: a candidate that rejects one is not activated without consent.
   private func firstStop(in decoded: DecodedEvents, _ range: Range<Int>) -> (
     index: Int, event: RejectedEvent
   )? {
     let stopsAtUnknown = state.revision.event.stopsAtUnknownTypes
     let guardedFrom = state.revision.guardedFrom ?? .max
-    if decoded.faults.isEmpty && !stopsAtUnknown && guardedFrom == .max { return nil }
+    if decoded.faults.isEmpty && !stopsAtUnknown { return nil }
+    let decidedFrom = context.history.withLock {
+      $0.entries[declaration.name]?.firstDecision(of: state.revision)
+    }
     let maximum = declaration.errorPolicy.rejectsMaximum ?? .max
     var rejected = state.rejected
     for index in range where decoded.events[index].runs.isEmpty {
-      if decoded.events[index].offset >= guardedFrom,
-        decoded.faults[index] != nil || decoded.events[index].isUnknown
-      {
-        let cause = decoded.faults[index]?.explanation ?? "no handler takes this type"
-        return (index, decoded.rejected(index, because: "\(cause), but the guard has accepted the event"))
-      }
+      let offset = decoded.events[index].offset
       var cause = "no handler takes this type, and projections.unknown_types is stop"
-      if let fault = decoded.faults[index] {
+      if offset >= guardedFrom {
+        guard let fault = decoded.faults[index], offset >= decidedFrom ?? .max else { continue }
+        cause = "\(fault.explanation), but the guard has accepted the event"
+      } else if let fault = decoded.faults[index] {
         rejected += 1
         if rejected <= maximum { continue }
         cause = fault.explanation + (maximum > 0 ? "; @errors allows no more than \(maximum)" : "")
@@ -419,6 +441,10 @@ final class TablesApplier {
       }
       generation?.beginCommit()
       return (decoded, applied)
+    }
+    generation?.changedKeys.withLock { keys in
+      keys?.add(runner.writer.changes, of: declaration, rejects: new.rejected > state.rejected)
+      if keys != nil && runner.writer.hasDroppedChanges { keys = .unknown }
     }
     state = new
     counts?.record(decoded, applied)

@@ -26,34 +26,30 @@ import Testing
 
   @Test(
     arguments: [
-      ([], [.keep, .revise, .rebuild, .swap]),
-      ([.failure], [.keep, .revise, .rebuild, .swap]),
-      ([.damage], [.rebuild, .rebuild, .rebuild, .swap]),
-      ([.damage, .failure], [.rebuild, .rebuild, .rebuild, .swap]),
-      ([.damage, .replacement], [.keep, .revise, .rebuild, .swap]),
-      ([.closing, .damage], [.stop, .stop, .stop, .stop]),
-      ([.closing, .replacement], [.stop, .stop, .stop, .stop]),
+      ([], [.keep, .swap]),
+      ([.failure], [.keep, .swap]),
+      ([.damage], [.rebuild, .swap]),
+      ([.damage, .failure], [.rebuild, .swap]),
+      ([.damage, .replacement], [.keep, .swap]),
+      ([.closing, .damage], [.stop, .stop]),
+      ([.closing, .replacement], [.stop, .stop]),
     ] as [([Input], [TablesLifeCycle.Step])])
-  func choosesTheStepForEachGoal(_ inputs: [Input], _ steps: [TablesLifeCycle.Step]) {
-    let goals: [TablesLifeCycle.Goal] = [.reached, .sameRows, .otherRows, .built]
-    #expect(goals.map(cycle(after: inputs).step) == steps)
+  func choosesTheStepWithAndWithoutASuccessor(_ inputs: [Input], _ steps: [TablesLifeCycle.Step]) {
+    #expect([false, true].map(cycle(after: inputs).step) == steps)
   }
 
   /// Each row has the way to a phase, and the phase to which each event leads from there; nil if the event changes nothing.
   @Test func eachEventLeadsToItsPhase() {
     let failed = TablesLifeCycle.Event.takeoverFailed(damage)
     let stuck = TablesLifeCycle.Phase.takingOver(failure: damage)
-    let events: [TablesLifeCycle.Event] = [
-      .observed, failed, .opened, .restoreSuspected, .restoreChecked, .closed,
-    ]
+    let events: [TablesLifeCycle.Event] = [.observed, failed, .opened, .closed]
     let rows: [([TablesLifeCycle.Event], [TablesLifeCycle.Phase?])] = [
-      ([], [.observing, nil, .writing, nil, nil, .closed]),
-      ([.observed], [nil, stuck, .writing, nil, nil, .closed]),
-      ([.observed, failed], [nil, nil, .writing, nil, nil, .closed]),
-      ([.observed, .takeoverFailed(.closed)], [nil, stuck, .writing, nil, nil, .closed]),
-      ([.opened], [nil, nil, nil, .suspectingRestore, nil, .closed]),
-      ([.opened, .restoreSuspected], [nil, nil, nil, nil, .writing, .closed]),
-      ([.closed], [nil, nil, nil, nil, nil, nil]),
+      ([], [.observing, nil, .writing, .closed]),
+      ([.observed], [nil, stuck, .writing, .closed]),
+      ([.observed, failed], [nil, nil, .writing, .closed]),
+      ([.observed, .takeoverFailed(.closed)], [nil, stuck, .writing, .closed]),
+      ([.opened], [nil, nil, nil, .closed]),
+      ([.closed], [nil, nil, nil, nil]),
     ]
     for (way, expected) in rows {
       let phases = events.map { event -> TablesLifeCycle.Phase? in
@@ -63,20 +59,6 @@ import Testing
       }
       #expect(phases == expected, "after \(way)")
     }
-  }
-
-  @Test(
-    arguments: [
-      ([], true, true), ([.observed], true, false), ([.observed, .opened], false, false),
-      ([.opened, .restoreSuspected], false, false), ([.closed], false, false),
-    ] as [([TablesLifeCycle.Event], Bool, Bool)])
-  func onlyAFollowerStartsWithObservedTables(
-    _ events: [TablesLifeCycle.Event], _ delaysLeader: Bool, _ delaysFollower: Bool
-  ) {
-    var cycle = TablesLifeCycle()
-    for event in events { cycle.record(event) }
-    #expect(cycle.delaysStart(asLeader: true) == delaysLeader)
-    #expect(cycle.delaysStart(asLeader: false) == delaysFollower)
   }
 
   @Test func reportsWhatPreventsTheRebuild() {

@@ -135,14 +135,21 @@ enum EventComments {
     varve.declarations.v1.ProjectionDeclared.guarded_from Set if the projection guards its topic. The guard has accepted the events from this offset on, so none of them may be rejected.
     varve.declarations.v1.ProjectionDeclared.has_foreign_events True if the guarded topic has events that no guard has accepted, whose callers may be forged.
     varve.declarations.v1.ProjectionDeclared.receipt_salt Random, and the same in all revisions. It keeps the writers of a topic from computing the receipts of others' future requests.
+    varve.declarations.v1.ProjectionDeclared.accepts_changes True if the operator has accepted that the revision changes rows which a guard has acknowledged.
+    varve.declarations.v1.ProjectionDeclared.erasure_id The proposed erasure whose events the revision leaves out, or 0.
     varve.declarations.v1.ProjectionDropped A projection was ended. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped.deletes_tables True if every node deletes its tables.
     varve.declarations.v1.ProjectionDropped.guarded_end The end of its guarded topic, if all events of that topic have passed the guard.
-    varve.declarations.v1.RevisionActivated The leader's tables in use have a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
+    varve.declarations.v1.RevisionActivated The owner has swapped in a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
+    varve.declarations.v1.RevisionActivated.guarded_end If the former revision had a guard, the end of the events that the guard has accepted.
+    varve.declarations.v1.CandidateWithdrawn The revisions after the active one are given up. If they belong to a proposed erasure, the erasure and all its revisions are given up. Stored in the topic varve.declarations.
+    varve.declarations.v1.CandidateWithdrawn.projection Empty if the event concerns only the proposed erasure.
+    varve.declarations.v1.CandidateWithdrawn.reason It has no value of a row.
+    varve.declarations.v1.ErasureProposed Every node is to build candidates without the events of some keys. Stored in the topic varve.declarations, in one batch with the revisions of the candidates. Nothing is erased until the step itself is stored.
     varve.declarations.v1.RejectsCopied An operator has copied rejected events of a projection to a topic. Stored in the topic varve.declarations.
-    varve.declarations.v1.ErasureRequested Every node is to erase the events of a key, or the records that were computed from those events. Stored in the topic varve.declarations, in one batch with the revisions that rebuild the readers of the topics.
+    varve.declarations.v1.ErasureRequested Every node is to erase the events of some keys, or the records that were computed from those events. Stored in the topic varve.declarations. A step that was not proposed is in one batch with the revisions that rebuild the readers of the topics.
     varve.declarations.v1.ErasureRequested.id A random number, which a node stores in each partition that it has finished.
-    varve.declarations.v1.ErasureRequested.key_digest The SHA-256 of the ID of the key's topic, followed by the key.
+    varve.declarations.v1.ErasureRequested.key_digests For each key, the SHA-256 of the ID of its topic, followed by the key.
     varve.declarations.v1.ErasureRequested.step 0 for the key's own topic. Each further step has the topics that the projections of the previous step write.
     varve.declarations.v1.ErasureRequested.projections The projections that have ever read the topics. Their earlier tables are deleted. The last step has none.
     varve.declarations.v1.ErasureRequested.change_topic_ids The IDs of the change topics of the earlier steps. All dead letters from these topics are erased.

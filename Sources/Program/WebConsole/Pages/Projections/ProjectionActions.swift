@@ -80,13 +80,13 @@ enum ProjectionActions {
       text.value = try await StatusTabs.revisions(of: edited, request).first?.text
     }
     form.submit = "Apply"
-    form.fields = [name, text, acceptLoss]
-    form.command = "projections apply {projection}.sql --accept-loss={accept_loss}"
-    form.preview = { change in
-      var change = change
-      change.plan = true
-      return plan(try await request.finish(DeclaredOperations.apply, change))
-    }
+    form.fields = [
+      name, text, acceptLoss,
+      .checkbox("accept_changes", "Apply even if rows of a guarded projection change"),
+    ]
+    form.command =
+      "projections apply {projection}.sql --accept-loss={accept_loss} --accept-changes={accept_changes}"
+    form.preview = { plan(try await request.line(of: DeclaredOperations.plan, $0)) }
   }
 
   private static func template(topic: String) -> String {
@@ -111,7 +111,20 @@ enum ProjectionActions {
       case .rebuild: "The tables of the existing projection will be rebuilt: \(plan.reason)."
       }
     let warnings = plan.warnings.map { Markup.notice(.warning, "Line \($0.line): \(prose: $0.message)") }
-    return "<p><strong>\(effect)</strong></p><p>\(plan.summary)</p>\(warnings)"
+    return "<p><strong>\(effect)</strong></p><p>\(plan.summary)</p>\(plan.changes.map(rows))\(warnings)"
+  }
+
+  private static func rows(_ changes: RowChanges) -> Markup {
+    let tables = changes.tables.map { table -> Markup in
+      let lines = table.examples.flatMap { [$0.before.map { "- " + $0 }, $0.after.map { "+ " + $0 }] }
+        .compactMap { $0 }
+      return
+        "<p>\(table.summary)</p>\(Markup.when(!lines.isEmpty, "<pre>\(lines.joined(separator: "\n"))</pre>"))"
+    }
+    let rejections = changes.rejections.map { Markup.notice(.warning, "\($0)") }
+    let consent = Markup.notice(
+      .warning, "The guard has acknowledged these rows, so you have to accept the changes.")
+    return "\(tables)\(rejections)\(Markup.when(changes.needsConsent, consent))"
   }
 
   static let drop = Action("drop-projection", "Drop", DeclaredOperations.drop) { request, form in

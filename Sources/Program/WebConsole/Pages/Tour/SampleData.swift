@@ -72,14 +72,13 @@ enum SampleData {
       throw CommandFailure(.data, "a projection named \(projection) exists already", reason: "exists")
     }
     // The plan fails on a node that cannot have declared projections, before anything is created.
-    var change = DeclaredAPI.Apply(projection: projection, text: declaration, plan: true, acceptLoss: false)
-    try await request.finish(DeclaredOperations.apply, change)
+    let change = DeclaredAPI.Apply(projection: projection, text: declaration)
+    _ = try await request.line(of: DeclaredOperations.plan, change) as DeclaredAPI.Applied
     let settings: JSONValue = ["partitions": "1", "cleanup": "delete", "retention_age": "forever"]
     try await request.call(TopicOperations.create, members: ["topic": .string(topic), "settings": settings])
     var lines: ByteBuffer? = try export(until: request.now)
     let target = LogAPI.Import(topic: topic, create: false, byKey: false, acceptLoss: false)
     try await request.call(RecordOperations.`import`, target) { lines.take() }
-    change.plan = false
     try await request.finish(DeclaredOperations.apply, change)
   }
 

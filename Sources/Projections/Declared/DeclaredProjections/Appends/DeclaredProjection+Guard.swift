@@ -6,39 +6,18 @@ import Projections
 public import Publishing
 import Runtime
 
-/// The rule for the revisions of a guard: no tables in use, on any node, ever reject an event that the guard has accepted.
-///
-/// So the leader pauses the guard, lets the new tables take all accepted events, and records the activation in the log. No node uses
-/// the revision before that record, and no node decides by an earlier revision after it.
 extension DeclaredProjection {
-  static let activationInterval = Duration.milliseconds(100)
-
-  func needsActivation(_ revision: Revision) -> Bool {
-    revision.guardedFrom != nil && state.withLock { $0.entry.activated < revision.number }
-  }
-
-  /// Call it while the guard is paused, once the revision has taken all accepted events.
-  func activate(_ revision: Revision) async throws {
-    update { $0.newestReady = max($0.newestReady, revision.number) }
-    repeat {
-      try Task.checkCancellation()
-      // The registry may be waiting for this task with its lock held, as in a drop.
-      if let registry = context.owner.withLock({ $0.registry }) {
-        context.loop.spawn { await registry.refreshReportingFailure() }
-      }
-    } while await !wait(atMost: .seconds(1), until: { $0.entry.activated >= revision.number })
-  }
-
-  /// True if the tables of a revision may decide requests now.
+  /// True if the tables of a revision may decide requests now. No node decides by a revision after the activation of
+  /// its successor.
   func decides(by revision: Revision) -> Bool {
     guard context.log.acceptsAppends else { return false }
     if revision.guardedFrom == nil { return true }
     guard context.knowsAllDeclarations, let entry = context.history.withLock({ $0.entries[name] }) else {
       return false
     }
-    // Tables with rows from erased events might accept an event that stops their rebuild.
-    return !entry.isDropped && revision.number >= entry.erasedBefore && entry.activated == revision.number
-      && state.withLock { $0.chosen } == revision.number
+    // A guard must not decide on rows from erased events. A guard of the erased topic is swapped in the same step as the erasure.
+    let hasErasedRows = revision.number < entry.erasedBefore && entry.latest.event.erasureID == 0
+    return !entry.isDropped && entry.activated == revision.number && !hasErasedRows
   }
 }
 

@@ -21,6 +21,8 @@ extension ErasureStep {
     }
   }
 
+  func record() throws -> Record { try EncodedCommand.record(ByteBuffer("erasure"), self) }
+
   /// The topics that still exist.
   func topics(in log: EventLog) -> [Topic] { topics.compactMap { UUID($0.topicID).flatMap(log.topic(id:)) } }
 
@@ -57,7 +59,9 @@ struct ErasedRecords: Sendable {
   init(in topic: UUID, _ steps: [(step: ErasureStep, end: Int64)]) {
     topicID = ByteBuffer(topic.description)
     for (step, end) in steps {
-      if let digest = Digest<SHA256>(step.keyDigest.readable) { keyEnds[digest] = end }
+      for bytes in step.keyDigests {
+        if let digest = Digest<SHA256>(bytes.readable) { keyEnds[digest] = end }
+      }
       for origin in step.changeTopicIds { letterEnds[ByteBuffer(origin)] = end }
     }
   }

@@ -29,8 +29,8 @@ public struct ErasureProgress: Codable, Sendable {
 /// Carries out the erasures of the log on one node.
 ///
 /// It compares the disk with the log, and keeps no list of work. So the same code serves after a crash, an absence or a restore. An
-/// erasure follows the data in steps: once the readers of a step's topics have new tables, the leader records a step for the topics
-/// that those readers write.
+/// erasure begins as a proposal, for which the readers of its topic build candidates. It then follows the data in steps: once the
+/// readers of a step's topics have new tables, the leader records a step for the topics that those readers write.
 public final class ErasureWorker: Sendable {
   /// Returns the offset before which each of Kafka's consumer groups is known to have read a partition.
   public typealias GroupOffsets = @Sendable (PartitionID) async throws -> [String: Int64]
@@ -44,7 +44,9 @@ public final class ErasureWorker: Sendable {
   private let groupOffsets: GroupOffsets
   private let working = AsyncMutex()
   private let nextStep = LockedValue<(step: ErasureStep, index: Int, due: MonotonicInstant)?>(nil)
-  private let lastCheck = LockedValue<(steps: Int, next: MonotonicInstant, progress: ErasureProgress)?>(nil)
+  private let lastCheck = LockedValue<
+    (events: LogOffset, next: MonotonicInstant, progress: ErasureProgress)?
+  >(nil)
   private var context: DeclaredContext { registry.context }
 
   public init(_ registry: DeclarationRegistry, groupOffsets: @escaping GroupOffsets) {
@@ -54,9 +56,11 @@ public final class ErasureWorker: Sendable {
 
   public var obstacles: [String] { lastCheck.withLock { $0?.progress.obstacles ?? [] } }
 
-  /// The index of the step after which the leader has yet to record another step.
+  /// The index of the step that is proposed, or after which the leader has yet to record another step.
   public var openStep: Int? {
-    registry.history.hasAllErasureSteps ? nil : registry.history.erasures.count - 1
+    let history = registry.history
+    if history.proposal != nil { return history.erasures.count }
+    return history.hasAllErasureSteps ? nil : history.erasures.count - 1
   }
 
   /// Carries out the erasures as the log records them, until the task is cancelled. Call it on the registry's loop.
@@ -70,14 +74,15 @@ public final class ErasureWorker: Sendable {
 
   /// Returns the time of the next check.
   private func advanceIfDue() async -> MonotonicInstant {
-    let steps = registry.history.erasures.count
-    if steps == 0 { return .never }
-    if let last = lastCheck.withLock({ $0 }), last.steps == steps, context.time.monotonic < last.next {
+    let history = registry.history
+    if history.erasures.isEmpty && history.proposal == nil && obstacles.isEmpty { return .never }
+    if let last = lastCheck.withLock({ $0 }), last.events == history.next, context.time.monotonic < last.next
+    {
       return last.next
     }
     let progress = await advance(from: 0)
     let next = context.time.tick(in: progress.pending.isEmpty ? Self.checkInterval : .seconds(1))
-    lastCheck.withLock { $0 = (steps, next, progress) }
+    lastCheck.withLock { $0 = (history.next, next, progress) }
     return next
   }
 
@@ -105,6 +110,12 @@ public final class ErasureWorker: Sendable {
     defer { working.unlock() }
     var progress = ErasureProgress()
     let history = registry.history
+    if let proposal = history.proposal {
+      await progress.note("the new tables") {
+        if context.log.acceptsAppends { try await decide(proposal) }
+        return false
+      }
+    }
     for topic in history.erasedTopics(from: first, in: context.log) {
       await progress.note("the topic \(topic.name)") { try await context.eraseRecords(in: topic) }
     }
@@ -135,7 +146,7 @@ public final class ErasureWorker: Sendable {
     let models = context.models
     let projection = registry[name]
     if let projection, let live = projection.live, live.generation.version < revision {
-      return try Self.waiting(unless: projection.state.withLock { $0.build.failure })
+      return try Self.waiting(unless: projection.state.withLock { $0.candidate.failure })
     }
     // With PostgreSQL, only the leader changes the tables.
     if !context.engine.observesTables {
@@ -143,12 +154,15 @@ public final class ErasureWorker: Sendable {
       if !outdated.isEmpty {
         try registry.requireNoKeptTables(of: name)
         if let projection, projection.live == nil {
-          return try Self.waiting(unless: projection.state.withLock { $0.build.failure })
+          return try Self.waiting(unless: projection.state.withLock { $0.candidate.failure })
         }
         // This deletes the temporary tables of a process that was killed.
         try await models.withScratchTables(of: name, on: context.loop) { _ in }
         for generation in outdated { try await models.drop(generation) }
       }
+    }
+    if let former = context.settings.formerStore {
+      try await context.blocking { try former.removeTables(of: name) }
     }
     try await (projection?.snapshots ?? TablesSnapshots(of: name, context))?.remove(before: revision)
     return try await context.blocking { [context] in try !context.copies.hasAny(of: name, before: revision) }
@@ -156,9 +170,54 @@ public final class ErasureWorker: Sendable {
 
   // MARK: On the leader
 
+  /// Records a proposed erasure once its candidates are built, or withdraws the proposal if a candidate has stopped.
+  private func decide(_ proposal: ErasureStep) async throws {
+    let readers = proposal.projections.compactMap { ProjectionName($0).flatMap { registry[$0] } }
+    let topics = proposal.topics(in: context.log).map(\.name)
+    let guarding = readers.first { $0.entry.latest.guardedFrom != nil && $0.entry.latest.topics == topics }
+    if let state = guarding?.state.withLock({ $0 }), state.releasedErasure == proposal.id {
+      if state.candidate.failure?.isStop != true {
+        if let failure = state.candidate.failure { throw failure }
+        return
+      }
+    }
+    do {
+      var candidates: [OpenGeneration] = []
+      for reader in readers {
+        if let tables = try Self.builtCandidate(of: reader) { candidates.append(tables) }
+      }
+      if candidates.count < readers.count { return }
+      for tables in candidates {
+        try await ChangeReadersTrial(erasingIn: topics, registry).run(
+          on: tables.store, of: tables.declaration)
+      }
+    } catch let error as DeclaredProjectionError {
+      var event = CandidateWithdrawn()
+      event.reason = error.description
+      return try await append(EncodedCommand.record(ByteBuffer("erasure"), event), for: proposal)
+    }
+    // The guard records the erasure together with its own swap, so that the guard never decides on erased rows.
+    if let guarding { return guarding.reconsider { $0.releasedErasure = proposal.id } }
+    try await append(proposal.record(), for: proposal)
+  }
+
+  /// Returns nil while the candidate is being built.
+  private static func builtCandidate(of reader: DeclaredProjection) throws -> OpenGeneration? {
+    let state = reader.state.withLock { $0 }
+    let isBuilt = state.lifeCycle.builtRevision == state.entry.latest.number
+    let stop = state.candidate.failure ?? (isBuilt ? state.candidate.tables?.state.failure : nil)
+    if let stop = stop as? ProjectionFailure { throw KeyErasure.stop(of: reader.name, at: stop) }
+    if let stop { throw stop }
+    return isBuilt ? state.candidate.tables : nil
+  }
+
+  private func append(_ record: Record, for proposal: ErasureStep) async throws {
+    await registry.changing.lock()
+    defer { registry.changing.unlock() }
+    if registry.history.proposal?.id == proposal.id { try await registry.append([record]) }
+  }
+
   private func recordNextStep() async throws {
-    // Earlier tables must not publish their rows again after a failover.
-    try await registry.recordActivations()
     await registry.changing.lock()
     defer { registry.changing.unlock() }
     let history = registry.history
@@ -169,7 +228,7 @@ public final class ErasureWorker: Sendable {
       for name in writers { guard try await hasPublished(name) else { return } }
       let topics = log.topics.filter { registry.isOutput($0.name, of: writers) }
       var step = ErasureStep(erasingIn: topics)
-      step.keyDigest = previous.keyDigest
+      step.keyDigests = previous.keyDigests
       step.actor = previous.actor
       step.step = previous.step + 1
       step.changeTopicIds =
@@ -186,7 +245,9 @@ public final class ErasureWorker: Sendable {
     let readers =
       next.step.step > history.entries.count ? [] : registry.readers { registry.isOutput($0, of: writers) }
     for name in readers { try await registry.requireErasable(name) }
-    try await registry.append(next.step, rebuilding: readers)
+    var step = next.step
+    step.projections = readers.map(\.text)
+    try await registry.append([step.record()] + registry.rebuilds(for: step))
   }
 
   /// True once the topics that a projection writes will get nothing more from the erased records.
@@ -195,7 +256,7 @@ public final class ErasureWorker: Sendable {
       let state = projection.state.withLock { $0 }
       guard let live = state.live.tables,
         min(live.generation.version, state.entry.activated) >= state.entry.erasedBefore
-      else { return try Self.waiting(unless: state.build.failure) }
+      else { return try Self.waiting(unless: state.candidate.failure) }
       guard live.hasPublished.withLock({ $0 }) else { return try Self.waiting(unless: state.live.failure) }
       // Letters that were read before the erasure may be on their way.
       await projection.sending.lock()
@@ -296,7 +357,9 @@ extension DeclarationRegistry {
     try requireNoKeptTables(of: name)
     try requireNoStaleChanges(of: name)
     guard let entry = history.entries[name], !entry.isDropped else { return }
-    guard let inUse = self[name]?.live?.commit, inUse.state.revision == entry.latest else {
+    guard let inUse = self[name]?.live?.commit, inUse.state.revision == entry.latest,
+      entry.active == entry.latest
+    else {
       throw DeclaredProjectionError(
         "the latest revision of \(name) is not in use",
         hint: "wait for its build, or correct its file; see `varve projections list`")
@@ -304,14 +367,14 @@ extension DeclarationRegistry {
     let log = context.log
     if let topic = log.compactedHistory(of: inUse.declaration).first {
       throw DeclaredProjectionError(
-        "\(name) cannot be rebuilt without the key, because it needs events that compaction removes from \(topic)",
+        "\(name) cannot be rebuilt without the keys, because it needs events that compaction removes from \(topic)",
         hint: "drop \(name) with --tables and --topics first")
     }
     guard let loss = try await context.blocking({ try DeclarationPlan.loss(of: inUse.state, log) }) else {
       return
     }
     throw DeclaredProjectionError(
-      "\(name) cannot be rebuilt without the key, because \(loss)",
+      "\(name) cannot be rebuilt without the keys, because \(loss)",
       hint: "first give up those events with `varve replay --projection \(name) --accept-loss`")
   }
 
@@ -334,19 +397,33 @@ extension DeclarationRegistry {
     }
   }
 
-  /// Records a step together with the revisions that rebuild its readers. The caller holds `changing`.
-  func append(_ step: ErasureStep, rebuilding readers: [ProjectionName]) async throws {
-    var step = step
-    step.projections = readers.map(\.text)
-    var records = [try EncodedCommand.record(ByteBuffer("erasure"), step)]
-    for latest in history.declared where readers.contains(latest.name) {
+  /// The revisions that rebuild the readers of a step. The caller holds `changing`.
+  ///
+  /// - Parameter change: adapts each revision.
+  func rebuilds(for step: ErasureStep, _ change: (inout ProjectionDeclared) -> Void = { _ in }) throws
+    -> [Record]
+  {
+    try history.declared.filter { step.projections.contains($0.name.text) }.map { latest in
       var event = latest.event
       event.revision = Int32(clamping: history.nextNumber(of: latest.name))
       event.buildRevision = event.revision
       event.actor = step.actor
       event.timeMs = context.time.wall.milliseconds
-      records.append(try event.record(of: latest.name))
+      event.erasureID = 0
+      change(&event)
+      return try event.record(of: latest.name)
     }
-    try await append(records)
+  }
+}
+
+extension ReadModelDirectory {
+  /// Deletes all tables and snapshots of a projection. It blocks.
+  fileprivate func removeTables(of name: ProjectionName) throws {
+    guard try projections().contains(name) else { return }
+    try removeCopies(of: name)
+    try removeCopies(of: name, before: .max)
+    try unpublish(name)
+    try clearCurrent(of: name)
+    for generation in try generations(of: name) { try drop(generation) }
   }
 }

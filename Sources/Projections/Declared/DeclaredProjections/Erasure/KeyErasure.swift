@@ -1,5 +1,5 @@
 public import Core
-public import Database
+import Database
 import Declarations
 public import EventLog
 public import Projections
@@ -7,22 +7,11 @@ import Protobuf
 import Publishing
 import Runtime
 
-/// A request to erase the events of a key, on the leader. Nothing is recorded until every reader of the topic has been replayed
-/// without those events. `ErasureWorker` then does the work on every node.
+/// A request to erase the events that some keys have now, on the leader. `ErasureWorker` takes over once the erasure is proposed.
 public struct KeyErasure: Sendable {
-  public struct ChangedTable: Sendable {
-    public let projection: ProjectionName
-    public let table: String
-    public fileprivate(set) var rows = 0
-    public fileprivate(set) var firstRows: [TableDifference] = []
-  }
-
-  /// A replay without the key's events, in temporary tables.
-  private typealias Trial = (reader: DeclaredProjection, revision: Revision, store: Store)
-
-  /// The number of events, and of rows of each table, that a plan lists.
-  public static let listedMaximum = 100
-  private static let pageRows = 500
+  public static let keysMaximum = 1000
+  /// The number of events that a plan lists.
+  private static let listedMaximum = 100
   /// The number of the latest requests whose retries are refused.
   private static let receiptsMaximum = 10_000
 
@@ -30,16 +19,15 @@ public struct KeyErasure: Sendable {
   public private(set) var firstEvents: [(partition: Int, offset: Int64)] = []
   /// The projections that get new tables, also those that read the changes or dead letters of others.
   public private(set) var projections: [ProjectionName] = []
+  /// The index of the first step of the earlier erasures, if these cover all events of the keys.
+  public private(set) var earlierStep: Int?
 
   private let registry: DeclarationRegistry
   private let topic: Topic
-  private let digest: ByteBuffer
-  private let isErased: RecordErasure.Predicate
-  private var counted: Positions = [:]
-  private var receipts: ArraySlice<String> = []
+  private var step: ErasureStep
   private var context: DeclaredContext { registry.context }
 
-  public init(of key: ByteBuffer, in name: TopicName, _ registry: DeclarationRegistry) async throws {
+  public init(of keys: [ByteBuffer], in name: TopicName, _ registry: DeclarationRegistry) async throws {
     if registry.context.isWrittenByNode(name) {
       throw DeclaredProjectionError(
         "only the node writes the topic \(name), so no key can be erased there",
@@ -49,75 +37,82 @@ public struct KeyErasure: Sendable {
     }
     try await registry.refresh()
     try await registry.context.awaitErasures(in: [name])
+    let topic = try registry.context.log.topic(name)
+    for partition in topic.partitions { try await partition.sync() }
     self.registry = registry
-    topic = try registry.context.log.topic(name)
-    digest = ErasedRecords.digest(of: key, in: topic.id)
-    isErased = { record in
-      guard let own = record.key else { return false }
-      return own.byteCount == key.count && ByteBuffer(copying: own) == key
-    }
-    projections = registry.affected(by: name).filter { registry[$0] != nil }
-    try await countEvents(before: try await endsOfTopic())
+    self.topic = topic
+    step = ErasureStep(erasingIn: [topic])
+    step.keyDigests = keys.map { ErasedRecords.digest(of: $0, in: topic.id) }
+    try findEarlierSteps(of: keys, besides: try await countEvents(of: Set(keys)))
+    if earlierStep == nil { projections = registry.affected(by: name).filter { registry[$0] != nil } }
   }
 
-  /// False if tables may have rows from events that retention or compaction has removed.
-  private var isWhole: Bool {
-    !topic.settings.cleanup.compacts && topic.partitions.allSatisfy { $0.extent().first == .zero }
-  }
-
-  private var unknownKey: DeclaredProjectionError {
-    DeclaredProjectionError(
-      "no event of \(topic.name) has this key",
-      hint:
-        "an erasure goes by the key of a record, and not by a name in its value; `varve log cat` shows the keys"
-    )
-  }
-
-  private func endsOfTopic() async throws -> ErasureStep {
-    guard let present = context.log.topic(id: topic.id) else { throw LogError.unknownTopic(topic.name) }
-    for partition in present.partitions { try await partition.sync() }
-    return ErasureStep(erasingIn: [present])
-  }
-
-  /// Continues the count where the last call has ended.
-  private mutating func countEvents(before step: ErasureStep) async throws {
-    for partition in try context.log.topic(topic.name).partitions {
+  /// Returns the keys that have events.
+  private mutating func countEvents(of keys: Set<ByteBuffer>) async throws -> Set<ByteBuffer> {
+    var found = Set<ByteBuffer>()
+    for partition in topic.partitions {
       let end = step.end(of: partition.id.index, in: topic)
-      var subscription = try partition.subscription(
-        from: max(partition.extent().first, LogOffset(counted[partition.id] ?? 0)))
+      var subscription = try partition.subscription(from: partition.extent().first)
       while let batch = try await subscription.nextIfAny(), batch.header.baseOffset < end {
         try Task.checkCancellation()
-        try countEvents(in: batch, of: partition.id.index)
+        found.formUnion(try countEvents(of: keys, in: batch, of: partition.id.index))
       }
-      counted[partition.id] = end
     }
+    step.receiptIds = step.receiptIds.suffix(Self.receiptsMaximum)
+    return found
   }
 
-  private mutating func countEvents(in batch: RecordBatch, of partition: Int) throws {
+  private mutating func countEvents(of keys: Set<ByteBuffer>, in batch: RecordBatch, of partition: Int) throws
+    -> Set<ByteBuffer>
+  {
+    var found = Set<ByteBuffer>()
+    let oldest = context.time.wall.milliseconds - EngineTables.replyRetentionMilliseconds
     let payload = try batch.payload()
     var records = RecordIterator(batch.header, payload: payload.readable)
     while let record = try records.next() {
-      guard isErased(record) else { continue }
+      guard let bytes = record.key, case let key = ByteBuffer(copying: bytes), keys.contains(key) else {
+        continue
+      }
+      found.insert(key)
       events += 1
-      if let receipt = Receipt(in: record), receipt.id != receipts.last,
-        record.timestamp > context.time.wall.milliseconds - EngineTables.replyRetentionMilliseconds
-      {
-        receipts.append(receipt.id)
-        receipts = receipts.suffix(Self.receiptsMaximum)
+      if let receipt = Receipt(in: record), receipt.id != step.receiptIds.last, record.timestamp > oldest {
+        step.receiptIds.append(receipt.id)
       }
       if events <= Self.listedMaximum { firstEvents.append((partition, record.offset)) }
     }
+    if step.receiptIds.count > 2 * Self.receiptsMaximum { step.receiptIds.removeFirst(Self.receiptsMaximum) }
+    return found
   }
 
-  // MARK: Trials
+  /// Throws if a key has never had events, since it may be mistyped.
+  private mutating func findEarlierSteps(of keys: [ByteBuffer], besides found: Set<ByteBuffer>) throws {
+    // Otherwise tables may have rows from events that retention or compaction has removed.
+    let isWhole =
+      !topic.settings.cleanup.compacts && topic.partitions.allSatisfy { $0.extent().first == .zero }
+    var earlier: [ByteBuffer: Int] = [:]
+    for (index, old) in registry.history.erasures.enumerated()
+    where old.step == 0 && (isWhole || old.topics == step.topics) {
+      for digest in old.keyDigests { earlier[digest] = index }
+    }
+    let steps = step.keyDigests.map { earlier[$0] }
+    if isWhole, let unknown = keys.indices.first(where: { !found.contains(keys[$0]) && steps[$0] == nil }) {
+      // The node keeps this error with the job, so the error does not quote the key.
+      throw DeclaredProjectionError(
+        "no event of \(topic.name) has \(keys.count == 1 ? "this key" : "key \(unknown + 1) of the \(keys.count) keys")",
+        hint:
+          "an erasure goes by the key of a record, and not by a name in its value; `varve log cat` shows the keys"
+      )
+    }
+    if events == 0 && !steps.contains(nil) { earlierStep = steps.compactMap { $0 }.min() }
+  }
 
-  /// The revisions in use that read the topic. Throws if any projection would keep data of the key.
+  /// The revisions in use that read the topic. Throws if any projection would keep data of the keys.
   private func checkedReaders() async throws -> [Revision] {
     for name in registry.affected(by: topic.name) { try await registry.requireErasable(name) }
     return registry.history.declared.filter { $0.topics.contains(topic.name) }
   }
 
-  /// An open Kafka transaction hides the later events from a trial, although they are acknowledged.
+  /// An open Kafka transaction hides the later events from a candidate, although they are acknowledged.
   private func awaitTransactions(in revision: Revision) async throws {
     let deadline = context.time.monotonic.advanced(by: Failover.waitMaximum)
     for (partition, end) in try revision.partitions(in: context.log).map({ ($0, $0.extent().end) }) {
@@ -132,188 +127,62 @@ public struct KeyErasure: Sendable {
     }
   }
 
-  private func withTrials<Output: Sendable>(
-    of revisions: ArraySlice<Revision>, _ body: ([Trial]) async throws -> Output
-  ) async throws -> Output {
-    guard let revision = revisions.first else { return try await body([]) }
-    guard let reader = registry[revision.name], let applied = reader.live?.state.positions else {
-      throw Self.changedMeanwhile
-    }
-    try await awaitTransactions(in: revision)
-    return try await EventLoop.with(
-      name: "trial-\(revision.name)", pool: context.loop.pool, time: context.time
-    ) { loop in
-      try await context.models.withScratchTables(of: revision.name, on: loop) { store in
-        try await store.prepare(creating: revision)
-        try await advance((reader, revision, store), to: applied)
-        try await tryReaders(ofChangesIn: store, revision.parse())
-        return try await withTrials(of: revisions.dropFirst()) {
-          try await body([(reader, revision, store)] + $0)
-        }
-      }
-    }
+  static func stop(of name: ProjectionName, at failure: ProjectionFailure) -> DeclaredProjectionError {
+    DeclaredProjectionError(
+      "without these events, a rebuild of \(name) would stop at \(failure)",
+      hint: "change the declaration so that it takes that event, or erase that event's key too")
   }
-
-  /// - Parameter goal: nil for the end of the log.
-  private func advance(_ trial: Trial, to goal: Positions? = nil) async throws {
-    let goal = try goal ?? trial.revision.ends(in: context.log)
-    do {
-      try await TablesApplier.with(trial.store, upTo: goal, context) { applier in
-        applier.leaveOut(isErased, of: topic.name)
-        while !applier.state.positions.reaches(goal) { try await applier.step(taking: context.buildTurns) }
-      }
-    } catch let failure as ProjectionFailure {
-      throw DeclaredProjectionError(
-        "without the events of this key, a rebuild of \(trial.revision.name) would stop at \(failure)",
-        hint:
-          "nothing was erased; change the declaration so that it takes that event, or erase that event's key first"
-      )
-    }
-  }
-
-  /// Gives the rows of a trial to the projections that read their changes. After the erasure, a change topic has just these rows.
-  private func tryReaders(ofChangesIn store: Store, _ writer: Declaration) async throws {
-    for table in writer.schema.relations {
-      guard let filters = writer.schema.changes[table.name] else { continue }
-      let changes = try await ChangeTopic(of: table, by: filters, in: writer.name, from: [], log: context.log)
-      // A projection has only one set of temporary tables, and a reader of the key's topic needs that set for its own trial.
-      for reader in registry.history.declared
-      where reader.topics.contains(changes.partition.id.topic) && !reader.topics.contains(topic.name) {
-        let declaration = try reader.parse()
-        try await context.models.withScratchTables(of: reader.name, on: store.loop) { target in
-          try await apply(table, of: store, as: changes, to: declaration, in: target)
-          try await tryReaders(ofChangesIn: target, declaration)
-        }
-      }
-    }
-  }
-
-  private func apply(
-    _ table: Relation, of source: Store, as changes: ChangeTopic, to reader: Declaration, in target: Store
-  ) async throws {
-    let trial = try await TrialTables(reader, in: target)
-    let origin = ChangeOrigin(at: [], generation: 0)
-    let shape = SchemaShape.Table(name: table.name, columns: table.columns.map(\.name), key: table.key)
-    var last: [SQLValue]?
-    var offset = Int64(0)
-    var rejected = -context.decisions(about: reader.name).count
-    while true {
-      let start = last.map(shape.orderValues)
-      let page = try await source.change {
-        try await $0.reader.page(of: shape, after: start, rows: Self.pageRows)
-      }
-      if page.isEmpty { return }
-      last = page.last
-      try Task.checkCancellation()
-      let records = page.map { row in
-        let record = changes.record(RowChange(table: table.name, row: row), origin)
-        offset += 1
-        return (
-          changes.partition.id,
-          StoredRecord(offset: offset, timestamp: context.time.wall.milliseconds, record: record)
-        )
-      }
-      rejected += try await trial.apply(records: records).rejected.count
-      if rejected <= reader.errorPolicy.rejectsMaximum ?? .max { continue }
-      // The cause may quote values, and the node keeps this error with the job.
-      throw DeclaredProjectionError(
-        "without the events of this key, a rebuild of \(reader.name) would stop at a row of \(changes.partition.id.topic)",
-        hint: "nothing was erased; change the declaration so that it takes such a row")
-    }
-  }
-
-  private static let changedMeanwhile = DeclaredProjectionError(
-    "another request has changed a projection or begun an erasure meanwhile",
-    hint: "nothing was erased; try again")
 
   /// Returns the rows that would change in the projections that read the topic. It changes nothing.
-  public func changedTables() async throws -> [ChangedTable] {
-    if events == 0 && isWhole { throw unknownKey }
-    var changed: [ChangedTable] = []
-    for revision in try await checkedReaders() {
-      changed += try await withTrials(of: [revision]) { trials in
-        let tables = try await compare(trials[0])
-        try await advance(trials[0])
-        return tables.filter { $0.rows > 0 }
+  public func changes() async throws -> [RowChanges] {
+    var all: [RowChanges] = []
+    for revision in try await checkedReaders() where earlierStep == nil {
+      try await awaitTransactions(in: revision)
+      // A candidate passes over the accepted events that it rejects.
+      var event = revision.event
+      event.revision = Int32(clamping: registry.history.nextNumber(of: revision.name))
+      let trial = Trial(try Revision(event), beside: registry[revision.name]?.live, without: step, context)
+      do {
+        all.append(
+          try await trial.changes {
+            try await ChangeReadersTrial(erasingIn: [topic.name], registry).run(on: $0, of: revision.parse())
+          })
+      } catch let failure as ProjectionFailure {
+        throw Self.stop(of: revision.name, at: failure)
       }
     }
-    return changed
+    return all
   }
 
-  private func compare(_ trial: Trial) async throws -> [ChangedTable] {
-    guard let live = trial.reader.live, live.state.revision == trial.revision else {
-      throw Self.changedMeanwhile
-    }
-    return try await context.models.read(live.generation, on: trial.store.loop, allowsLongQueries: true) {
-      tables in
-      try await advance(trial, to: tables.positions())
-      var changed: [ChangedTable] = []
-      for shape in live.declaration.shapes where !shape.name.hasPrefix("varve_") {
-        var table = ChangedTable(projection: trial.revision.name, table: shape.name)
-        try await TableComparison.forEachDifference(in: shape, tables, trial.store) {
-          table.rows += 1
-          if table.rows <= Self.listedMaximum { table.firstRows.append($0) }
-        }
-        changed.append(table)
-      }
-      return changed
-    }
-  }
-
-  // MARK: Recording
-
-  /// Records the erasure, unless an earlier erasure covers all events of the key. Returns the index of the erasure's first step.
-  public mutating func record(by actor: String) async throws -> Int {
-    if events == 0 {
-      let steps = registry.history.erasures
-      let ends = try await endsOfTopic().topics
-      if let earlier = steps.lastIndex(where: { $0.step == 0 && $0.keyDigest == digest }),
-        isWhole || steps[earlier].topics == ends
-      {
-        projections = []
-        return earlier
-      }
-      if isWhole { throw unknownKey }
-    }
-    let request = self
-    let readers = try await checkedReaders()
-    let first = registry.history.erasures.count
-    self = try await request.withTrials(of: readers[...]) { trials in
-      for trial in trials { try await request.advance(trial, to: trial.reader.live?.state.positions) }
-      // A guard must not take writes again before it is known whether the erasure was recorded.
-      return try await request.context.loop.runUncancelled {
-        try await request.record(after: trials, as: first, by: actor)
-      }
-    }
-    return first
-  }
-
-  private func record(after trials: [Trial], as index: Int, by actor: String) async throws -> KeyErasure {
+  /// Has every node build candidates without the events.
+  ///
+  /// - Parameter acceptsChanges: true to erase even if other rows change that a guard has acknowledged.
+  public func propose(by actor: String, acceptsChanges: Bool) async throws {
+    for revision in try await checkedReaders() { try await awaitTransactions(in: revision) }
     await registry.changing.lock()
     defer { registry.changing.unlock() }
-    guard try await checkedReaders() == trials.map(\.revision), registry.history.erasures.count == index,
-      registry.history.hasAllErasureSteps
-    else { throw Self.changedMeanwhile }
-    if context.log.isBeingCopied {
+    _ = try await checkedReaders()
+    guard registry.history.proposal == nil, registry.history.hasAllErasureSteps else {
       throw DeclaredProjectionError(
-        "a backup is copying the log", hint: "nothing was erased; try again afterwards")
+        "another request has begun an erasure meanwhile", hint: "nothing was erased; try again")
     }
-    var recorded = self
-    // An event that a guard accepted after the trial might depend on the erased events.
-    try await Self.paused(trials[...]) {
-      var step = try await endsOfTopic()
-      step.keyDigest = digest
-      step.actor = actor
-      for trial in trials { try await advance(trial) }
-      try await recorded.countEvents(before: step)
-      step.receiptIds = Array(recorded.receipts)
-      try await registry.append(step, rebuilding: registry.readers { $0 == topic.name })
+    var event = ErasureProposed()
+    event.step = step
+    event.step.actor = actor
+    event.step.projections = registry.readers { $0 == topic.name }.map(\.text)
+    let revisions = try registry.rebuilds(for: event.step) {
+      $0.erasureID = step.id
+      $0.acceptsChanges = acceptsChanges
     }
-    return recorded
+    try await registry.append([EncodedCommand.record(ByteBuffer("erasure"), event)] + revisions)
   }
 
-  private static func paused(_ trials: ArraySlice<Trial>, _ body: () async throws -> Void) async throws {
-    guard let reader = trials.first?.reader else { return try await body() }
-    try await reader.paused { try await paused(trials.dropFirst(), body) }
+  /// The index of the proposed erasure's first step once the step is recorded, or nil until then. Throws if it was withdrawn.
+  public func recordedStep() throws(RevisionWithdrawn) -> Int? {
+    let history = registry.history
+    if history.proposal?.id == step.id { return nil }
+    if let index = history.erasures.lastIndex(where: { $0.id == step.id }) { return index }
+    if let (id, cause) = history.withdrawnProposal, id == step.id { throw cause }
+    throw RevisionWithdrawn(reason: "the erasure was withdrawn", lacksConsent: false)
   }
 }

@@ -57,6 +57,12 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   /// Random, and the same in all revisions. It keeps the writers of a topic from computing the receipts of others' future requests.
   var receiptSalt: String = ""
 
+  /// True if the operator has accepted that the revision changes rows which a guard has acknowledged.
+  var acceptsChanges: Bool = false
+
+  /// The proposed erasure whose events the revision leaves out, or 0.
+  var erasureID: Int64 = 0
+
   private var _guardedFrom: Int64?
 
   init() {}
@@ -77,6 +83,8 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .optional(13, .int64, MemoryLayout<Self>.offset(of: \._guardedFrom)),
     .plain(14, .bool, MemoryLayout<Self>.offset(of: \.hasForeignEvents)),
     .plain(15, .string, MemoryLayout<Self>.offset(of: \.receiptSalt)),
+    .plain(16, .bool, MemoryLayout<Self>.offset(of: \.acceptsChanges)),
+    .plain(17, .int64, MemoryLayout<Self>.offset(of: \.erasureID)),
   ])
 }
 
@@ -104,7 +112,7 @@ struct Varve_Declarations_V1_ProjectionDropped: Protobuf.Message {
   ])
 }
 
-/// The leader's tables in use have a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
+/// The owner has swapped in a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
 struct Varve_Declarations_V1_RevisionActivated: Protobuf.Message {
   var unknownFields = Protobuf.UnknownStorage()
 
@@ -112,11 +120,62 @@ struct Varve_Declarations_V1_RevisionActivated: Protobuf.Message {
 
   var revision: Int32 = 0
 
+  /// If the former revision had a guard, the end of the events that the guard has accepted.
+  var guardedEnd: Int64 {
+    get { self._guardedEnd ?? 0 }
+    set { self._guardedEnd = newValue }
+  }
+  var hasGuardedEnd: Bool { self._guardedEnd != nil }
+  mutating func clearGuardedEnd() { self._guardedEnd = nil }
+
+  private var _guardedEnd: Int64?
+
   init() {}
 
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.RevisionActivated", [
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
     .plain(2, .int32, MemoryLayout<Self>.offset(of: \.revision)),
+    .optional(3, .int64, MemoryLayout<Self>.offset(of: \._guardedEnd)),
+  ])
+}
+
+/// The revisions after the active one are given up. If they belong to a proposed erasure, the erasure and all its revisions are given
+/// up. Stored in the topic varve.declarations.
+struct Varve_Declarations_V1_CandidateWithdrawn: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  /// Empty if the event concerns only the proposed erasure.
+  var projection: String = ""
+
+  /// It has no value of a row.
+  var reason: String = ""
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.CandidateWithdrawn", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.reason)),
+  ])
+}
+
+/// Every node is to build candidates without the events of some keys. Stored in the topic varve.declarations, in one batch with the
+/// revisions of the candidates. Nothing is erased until the step itself is stored.
+struct Varve_Declarations_V1_ErasureProposed: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  var step: Varve_Declarations_V1_ErasureRequested {
+    get { self._step ?? Varve_Declarations_V1_ErasureRequested() }
+    set { self._step = newValue }
+  }
+  var hasStep: Bool { self._step != nil }
+  mutating func clearStep() { self._step = nil }
+
+  private var _step: Varve_Declarations_V1_ErasureRequested?
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.ErasureProposed", [
+    .optional(1, Varve_Declarations_V1_ErasureRequested.self, MemoryLayout<Self>.offset(of: \._step)),
   ])
 }
 
@@ -136,19 +195,16 @@ struct Varve_Declarations_V1_RejectsCopied: Protobuf.Message {
   ])
 }
 
-/// Every node is to erase the events of a key, or the records that were computed from those events. Stored in the topic
-/// varve.declarations, in one batch with the revisions that rebuild the readers of the topics.
+/// Every node is to erase the events of some keys, or the records that were computed from those events. Stored in the topic
+/// varve.declarations. A step that was not proposed is in one batch with the revisions that rebuild the readers of the topics.
 struct Varve_Declarations_V1_ErasureRequested: Protobuf.Message {
   var unknownFields = Protobuf.UnknownStorage()
 
   /// A random number, which a node stores in each partition that it has finished.
   var id: Int64 = 0
 
-  /// The SHA-256 of the ID of the key's topic, followed by the key.
-  var keyDigest: ByteBuffer {
-    get { self._keyDigest ?? ByteBuffer() }
-    set { self._keyDigest = newValue.isEmpty ? nil : newValue }
-  }
+  /// For each key, the SHA-256 of the ID of its topic, followed by the key.
+  var keyDigests: [ByteBuffer] = []
 
   var actor: String = ""
 
@@ -166,13 +222,11 @@ struct Varve_Declarations_V1_ErasureRequested: Protobuf.Message {
   /// The IDs of the receipts of recent requests that lose events, so that no retry brings those events back.
   var receiptIds: [String] = []
 
-  private var _keyDigest: ByteBuffer?
-
   init() {}
 
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.ErasureRequested", [
     .plain(1, .int64, MemoryLayout<Self>.offset(of: \.id)),
-    .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._keyDigest)),
+    .repeated(2, .bytes, MemoryLayout<Self>.offset(of: \.keyDigests)),
     .plain(3, .string, MemoryLayout<Self>.offset(of: \.actor)),
     .plain(4, .uint32, MemoryLayout<Self>.offset(of: \.step)),
     .repeated(5, Varve_Declarations_V1_ErasedTopic.self, MemoryLayout<Self>.offset(of: \.topics)),

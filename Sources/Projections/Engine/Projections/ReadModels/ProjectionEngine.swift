@@ -363,16 +363,13 @@ public final class ProjectionEngine: Sendable {
   /// Takes the next step in the life cycle of a projection's tables.
   private func advance(_ service: any RunningProjection, to current: Generation) async throws(EngineError) {
     let tables = service.tables
-    var goal = TablesLifeCycle.Goal.built
-    if current == tables.storage.generation {
-      await tables.checkPositions()
-      goal = .reached
-    }
+    let hasSuccessor = current != tables.storage.generation
+    if !hasSuccessor { await tables.checkPositions() }
     let lifeCycle = tables.lifeCycle.withLock { $0 }
     var next: Generation
-    switch lifeCycle.step(towards: goal) {
+    switch lifeCycle.step(hasSuccessor: hasSuccessor) {
     case .stop: return
-    case .keep, .revise:
+    case .keep:
       await publish(service)
       guard try await hasLossToFollow(service) else { return }
       next = try await followLoss(of: service)

@@ -344,7 +344,26 @@ public final class ReadModelSchemas: ReadModels, Sendable {
         try await tables.publish(relations, of: "\(schema)_\(generation.number)", in: schema, to: role)
       }
     } catch .database(.busy) {
-      throw .database(.busy(target: "a view in the schema \(schema)"))
+      let sessions = try await sessions(reading: schema).joined(separator: ", ")
+      let readers = sessions.isEmpty ? "" : ", which an open transaction has read (\(sessions)),"
+      throw .database(.busy(target: "a view in the schema \(schema)\(readers)"))
+    }
+  }
+
+  /// Describes the first sessions that hold locks in a schema.
+  private func sessions(reading schema: String) async throws(EngineError) -> [String] {
+    let sql = """
+      SELECT DISTINCT concat('process ', pid, ' of ', usename, ' in ' || nullif(application_name, ''))
+      FROM pg_locks JOIN pg_class ON pg_class.oid = relation JOIN pg_namespace ON pg_namespace.oid = relnamespace
+      JOIN pg_stat_activity USING (pid) WHERE granted AND database = datid AND datname = current_database() AND nspname = $1
+      ORDER BY 1 LIMIT 3
+      """
+    return try await read(orIfNone: []) { tables throws(DatabaseError) in
+      var sessions: [String] = []
+      try await tables.stream(DialectSQL(sqlite: "", postgres: sql), [.text(schema)]) {
+        sessions += $0.compactMap(String.init(sqlValue:))
+      }
+      return sessions
     }
   }
 

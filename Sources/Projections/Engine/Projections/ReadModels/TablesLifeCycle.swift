@@ -1,8 +1,8 @@
 package import Runtime
 
-/// The states of the tables in use and the rules for replacing the tables, for built-in and declared projections alike. It does no I/O.
+/// The states of a built-in projection's tables in use, and the rules for replacing the tables. It does no I/O.
 ///
-/// Tables that have once shown damage are never kept or revised. A retry may not touch the damaged page, and would hide the damage.
+/// Tables that have once shown damage are never kept. A retry may not touch the damaged page, and would hide the damage.
 package struct TablesLifeCycle: Sendable {
   package enum Phase: Equatable, Sendable {
     case opening
@@ -12,8 +12,6 @@ package struct TablesLifeCycle: Sendable {
     case takingOver(failure: EngineError)
     /// This node writes the tables, or builds them if the attempt to open them has found no tables.
     case writing
-    /// A database server seems to have lost commits or a swap, and the tables have yet to be checked.
-    case suspectingRestore
     case closed
   }
 
@@ -23,25 +21,11 @@ package struct TablesLifeCycle: Sendable {
     case takeoverFailed(EngineError)
     /// An attempt to open the tables for writing has ended.
     case opened
-    case restoreSuspected
-    case restoreChecked
     case closed
-  }
-
-  /// The relation of the wanted tables to the tables in use.
-  package enum Goal: Sendable {
-    case reached
-    /// Only indexes, views or the handling of future events differ.
-    case sameRows
-    case otherRows
-    /// The wanted tables are complete, in another generation.
-    case built
   }
 
   package enum Step: Sendable {
     case keep
-    /// Change the tables in place.
-    case revise
     /// Build a generation beside the tables in use, and then swap.
     case rebuild
     case swap
@@ -62,17 +46,7 @@ package struct TablesLifeCycle: Sendable {
 
   var takeoverFailure: EngineError? { if case .takingOver(let error) = phase { error } else { nil } }
 
-  /// True while the node has to wait for the tables before it serves clients. A leader must have compared the tables with its log,
-  /// since new appends would hide a loss of events.
-  package func delaysStart(asLeader isLeader: Bool) -> Bool {
-    switch phase {
-    case .opening: true
-    case .observing: isLeader
-    case .takingOver, .writing, .suspectingRestore, .closed: false
-    }
-  }
-
-  /// Returns true if the phase has changed. A writer never observes again, and only a check ends a suspicion.
+  /// Returns true if the phase has changed. A writer never observes again.
   @discardableResult
   package mutating func record(_ event: Event) -> Bool {
     let before = phase
@@ -81,22 +55,17 @@ package struct TablesLifeCycle: Sendable {
     case (.observing, .takeoverFailed(let error)), (.takingOver, .takeoverFailed(let error)):
       phase = .takingOver(failure: error)
     case (.opening, .opened), (.observing, .opened), (.takingOver, .opened): phase = .writing
-    case (.writing, .restoreSuspected): phase = .suspectingRestore
-    case (.suspectingRestore, .restoreChecked): phase = .writing
     case (_, .closed): phase = .closed
     default: break
     }
     return phase != before
   }
 
-  package func step(towards goal: Goal) -> Step {
+  /// - Parameter hasSuccessor: true if another generation has become current.
+  package func step(hasSuccessor: Bool) -> Step {
     if isClosed { return .stop }
-    switch goal {
-    case .reached: return damage == nil ? .keep : .rebuild
-    case .sameRows: return damage == nil ? .revise : .rebuild
-    case .otherRows: return .rebuild
-    case .built: return .swap
-    }
+    if hasSuccessor { return .swap }
+    return damage == nil ? .keep : .rebuild
   }
 
   /// True for a while after a step has failed, unless another generation has become current.
