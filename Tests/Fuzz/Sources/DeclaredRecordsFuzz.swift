@@ -2,7 +2,7 @@ import Core
 import DeclaredProjections
 import EventLog
 
-/// The input as the mark of a change topic and as a receipt, which survive being written again, and as a stored declaration.
+/// The input as the mark of a change topic, a receipt and a digest, which survive being written again, and as a stored declaration.
 let declaredRecordsFuzz = FuzzTarget(name: "declared-records") { bytes in
   func mark(_ header: String, _ value: ByteBuffer) -> ChangeMark {
     ChangeMark(after: Record(value: nil, headers: [RecordHeader(key: header, value: value)]))
@@ -16,6 +16,12 @@ let declaredRecordsFuzz = FuzzTarget(name: "declared-records") { bytes in
   }
   if let receipt = Receipt(parsing: input) {
     law(Receipt(parsing: receipt.bytes) == receipt, "another receipt")
+  }
+  if let (_, decided) = Receipt.parse(stored: input) {
+    law(decided?.contains(where: \.isEmpty) != true, "an event has no decided object")
+  }
+  if let digest = BatchDigest(parsing: input) {
+    law(BatchDigest(parsing: digest.bytes) == digest, "another digest")
   }
   if let revision = try? Revision(stored: input) {
     law(revision.number > 0, "a revision has no number")

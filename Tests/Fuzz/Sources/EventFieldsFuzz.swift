@@ -3,7 +3,7 @@ import Database
 import EventFields
 import EventLog
 
-/// Three lines: the arguments of `@from`, those of `@on`, and the key and value of an event. The canonical form of a directive must
+/// Three lines: the arguments of `@from`, those of `@on`, and the key, value and decided values of an event. The canonical form of a directive must
 /// parse to the same directive, and a decoder must not carry anything from one event to the next.
 let eventFieldsFuzz = FuzzTarget(name: "event-fields") { bytes in
   let lines = bytes.split(separator: UInt8(ascii: "\n"), maxSplits: 2, omittingEmptySubsequences: false)
@@ -17,7 +17,9 @@ let eventFieldsFuzz = FuzzTarget(name: "event-fields") { bytes in
     try? EventSelector(parsing: text, inputs: [input], schemas: .builtIn)
   }
 
-  let record = Record(key: ByteBuffer(lines[2]), value: ByteBuffer(lines[2]))
+  let content = ByteBuffer(lines[2])
+  let record = Record(
+    key: content, value: content, headers: [RecordHeader(key: DecidedField.header, value: content)])
   for sampled in EventSample([record], of: input, schemas: .builtIn).types.flatMap(\.fields) {
     law(
       parse("* (\(sampled.field))")?.signature.fields == [sampled.field],
@@ -26,8 +28,14 @@ let eventFieldsFuzz = FuzzTarget(name: "event-fields") { bytes in
 
   guard let selector = parse(String(decoding: lines[1], as: UTF8.self)) else { return }
   law(parse(selector.description)?.signature == selector.signature, "\(selector) parses to another signature")
-  var decoder = EventDecoder(
-    inputs: [input], handlers: [(selector, selector.parameters.map(\.name))], ignoring: [], schemas: .builtIn)
+  let decided =
+    ((try? DecidedField.list(parsing: "(a integer optional, b json optional)", in: selector)) ?? [])
+    .filter { field in !selector.parameters.contains { $0.name == field.name } }
+  for field in decided { _ = try? field.value(ofJSON: content) }
+  let handler = (
+    selector.replayed(skipping: [], reading: decided), selector.parameters.map(\.name) + decided.map(\.name)
+  )
+  var decoder = EventDecoder(inputs: [input], handlers: [handler], ignoring: [], schemas: .builtIn)
   var runs = HandlerRuns()
   let stored = StoredRecord(offset: 0, timestamp: 0, record: record)
   let first = try? decoder.decode(stored, input: 0, partition: 0, into: &runs)

@@ -31,6 +31,7 @@ import Testing
       ("control", ControlRequest.self, ControlResponse.self),
       ("damage", ByteBuffer.self, ByteBuffer.self),
       ("deposit", ClusterContent.Request.self, ClusterContent.Response.self),
+      ("divergence", String.self, Bool.self),
       ("erasure", Int.self, ErasureProgress.self),
       ("events", AppendRequest.self, AppendRequest.Outcome.self),
       ("files-state", FollowerReads.Request.self, FollowerReads.Response.self),

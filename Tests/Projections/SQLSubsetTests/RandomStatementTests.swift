@@ -55,7 +55,12 @@ private struct Grammar {
           let text = grammar.expand(step % 12 < 3 ? "fill_\(tables[step % 12])" : "statement")
           stores.arguments = grammar.arguments()
           do {
+            let guarded = Stores.isWrite(text) ? try await stores.tryAsGuard(text) : []
             let outcomes = try await stores.run(text)
+            for (decided, replayed) in zip(guarded, outcomes)
+            where decided != .rejected && decided != replayed {
+              throw TestFailure("the guard: \(decided)\na replay: \(replayed)")
+            }
             // It depends on the plan whether a query reaches an overflow.
             if !Stores.isWrite(text), outcomes.contains(.rejected) { continue }
             guard outcomes[0] == outcomes[1] else {

@@ -77,7 +77,9 @@ final class Stores {
     var outcomes: [Outcome] = []
     for store in stores {
       do {
-        if let write { try await apply(write, to: store) }
+        if let write {
+          try await store.write { tables throws(DatabaseError) in try await apply(write, to: tables) }
+        }
         let values = values(for: query)
         let rows = try await store.read { reader throws(DatabaseError) in
           try await reader.rows(query, values, timeout: .seconds(600))
@@ -94,6 +96,28 @@ final class Stores {
     return outcomes
   }
 
+  /// Returns the outcome of the guard's form of a write in each store, and undoes the write.
+  func tryAsGuard(_ text: String) async throws -> [Outcome] {
+    struct Undo: Error { let rows: [[SQLValue]] }
+    let write = try checker.write(text, parameters: Self.parameters, isForGuard: true)
+    let query = try checker.query("select * from \(write.write?.table ?? "")")
+    var outcomes: [Outcome] = []
+    for store in stores {
+      do {
+        try await store.write(orThrow: { $0 as any Error }) { tables in
+          try await apply(write, to: tables)
+          throw Undo(rows: try await tables.reader.rows(query, timeout: .seconds(600)))
+        }
+      } catch let undo as Undo {
+        let lines = try undo.rows.map { try zip($0, query.columns).map(Self.text).joined(separator: ",") }
+        outcomes.append(.rows(lines.sorted { $0.utf8.lexicographicallyPrecedes($1.utf8) }))
+      } catch DatabaseError.rejected {
+        outcomes.append(.rejected)
+      }
+    }
+    return outcomes
+  }
+
   static func isWrite(_ text: String) -> Bool {
     ["insert", "update", "delete"].contains(where: text.hasPrefix)
   }
@@ -102,16 +126,14 @@ final class Stores {
     statement.parameters.map { arguments[$0.name] ?? .null }
   }
 
-  private func apply(_ statement: CheckedStatement, to store: Store) async throws {
+  private func apply(_ statement: CheckedStatement, to tables: Tables) async throws(DatabaseError) {
     var limits = WriteLimits()
     limits.statementTimeout = .seconds(600)
     let writer = EventWriter([statement], limits: limits)
     let values = values(for: statement)
-    try await store.write { tables throws(DatabaseError) in
-      try await writer.write(to: tables) { () throws(DatabaseError) in
-        writer.beginEvent(0)
-        try writer.run(0) { for value in values { $0.add(value) } }
-      }
+    try await writer.write(to: tables) { () throws(DatabaseError) in
+      writer.beginEvent(0)
+      try writer.run(0) { for value in values { $0.add(value) } }
     }
   }
 

@@ -16,6 +16,7 @@ from ..harness.postgres import Postgres
 from .bank import BANK, Bank, event
 from .http_client import Follower, ports
 from .stores import ANY_STORE
+from .tpcc import TPCCClient
 
 TOKENS = principals(
     admin={"right": "manage"},
@@ -26,6 +27,19 @@ TOKENS = principals(
     ben={"projections": {"*": "append"}},
 )
 UNGUARDED = BANK.replace(" guarded", "").replace(":_caller,", "'',").replace("payer = :_caller", "payer = ''")
+SHOP = """-- @from {name} typed by field type guarded
+create table orders (number integer primary key, customer text not null, cents integer not null);
+-- @on Placed (cents integer)
+-- @require enough
+select :cents >= {minimum};
+-- @decide (number integer, code text)
+select coalesce(max(number), 0) + 1, gen_random_uuid() from orders;
+insert into orders values (:number, :_key, :cents);
+-- @on Noted (note text)
+-- @decide (echo text)
+select :note;
+-- @ignore Seen
+"""
 GENERATED_CLIENT = """
 import sys
 from client import AuthenticatedClient, models
@@ -181,6 +195,57 @@ def test_an_erasure_keeps_the_decisions_about_other_keys(node):
     bank.append(event("a", "Opened", 1, 0))
     follower.until("put a")
     assert {key: row["cents"] for key, row in follower.rows.items()} == bank.balances() == {"a": 1, "b": 2}
+
+
+def test_values_are_decided_once(node):
+    shop = Bank(node, "shop", SHOP)
+
+    def place(number):
+        return shop.post(event(f"c{number}", "Placed", -1 if number % 4 == 0 else 5), event("x", "Seen", 0), key=str(number))
+
+    def orders(*parameters):
+        return {row["customer"]: row["number"] for row in shop.get("tables/orders", *parameters)["rows"]}
+
+    with concurrent.futures.ThreadPoolExecutor(16) as pool:
+        outcomes = list(pool.map(place, range(16)))
+    assert {body["constraint"] for status, body in outcomes if status == 422} == {"enough"}
+    accepted = {number: body for number, (status, body) in enumerate(outcomes) if status == 200}
+    numbers = {f"c{number}": body["decided"][0]["number"] for number, body in accepted.items()}
+    assert orders() == numbers and sorted(numbers.values()) == [*range(1, 13)]
+    assert len({body["decided"][0]["code"] for body in accepted.values()}) == 12 and accepted[1]["decided"][1] == {}
+    assert shop.get("events/c1")["events"][0]["decided"] == accepted[1]["decided"][0]
+    assert "number" in shop.get("openapi.json")["components"]["schemas"]["Decided"]["properties"]
+    counted = 'varve_projection_commands_total{{projection="shop",outcome="{}"}}'
+    assert [node.metrics()[counted.format(outcome)] for outcome in ("accepted", "refused")] == [12, 4]
+
+    # A stricter requirement and another way to count bind only new events, also in the rebuild after an erasure.
+    shop.declare(SHOP.replace("+ 1,", "+ 100,"), minimum=9)
+    assert shop.append(event("late", "Placed", 5), status=422)["constraint"] == "enough"
+    late = shop.append(event("late", "Placed", 9))
+    node.run("log", "erase", "shop", "--key=c2", "--yes")
+    del numbers["c2"]
+    assert orders() == numbers | {"late": 112} and late["decided"][0]["number"] == 112
+    assert place(1) == (200, accepted[1] | {"repeated": True})
+
+    node.run("log", "topic", "alter", "shop", "--record-bytes-maximum=8KiB")
+    assert shop.append(event("x", "Seen", 0), event("x", "Noted", 0, note="x" * 4100), status=413)["event"] == 1
+    assert shop.append(event("x", "Noted", 0, note="x" * 3900))["decided"] == [{"echo": "x" * 3900}]
+
+
+@ANY_STORE
+def test_an_event_from_before_the_guard_has_no_decided_values(node):
+    node.run("log", "topic", "create", "forged")
+    node.run("log", "append", "forged", "--key=a", '--header=varve_decided={"number":7}', '{"type": "Placed", "cents": 1}')
+    shop = Bank(node, "forged", SHOP.replace("(number integer,", "(number integer default 0,"))
+    assert shop.append(event("a", "Placed", 1))["decided"][0]["number"] == 1
+    assert ["decided" in one for one in shop.get("events/a")["events"]] == [False, True]
+
+
+def test_tpcc_keeps_its_consistency_conditions(node):
+    client = TPCCClient(node)
+    for _ in range(60):
+        client.transact()
+    client.check()
 
 
 def test_the_idempotency_key_of_erased_events_is_free_after_a_day(folder):

@@ -1,3 +1,4 @@
+import Database
 import EventFields
 import EventLog
 import HTTP
@@ -22,10 +23,12 @@ extension PublishedSchema {
         .optional("version", .integer(minimum: 0), "The number of events that the key must have had."))
     }
     if inputs.contains(where: { $0.typeHeader != nil }) { members.append(.optional("type", .string())) }
-    let appended = OpenAPISchema.object([
+    var results: [OpenAPISchema.Property] = [
       .required("versions", .array(of: .integer())), .required("position", .array(of: .string())),
       .required("repeated", .boolean()),
-    ])
+    ]
+    if let decided { results.append(.optional("decided", .array(of: decided), "The values of each event.")) }
+    let appended = OpenAPISchema.object(results)
     return operation.accepts(.json(.array(of: .named("NewEvent", .object(members)))))
       .responds(200, "The events are durable.", .json(.named("Appended", appended)))
       .responds(409, "A key has another version.", .json(.failure))
@@ -34,12 +37,14 @@ extension PublishedSchema {
   }
 
   var historyOperation: Operation {
-    let event = OpenAPISchema.object([
+    var members: [OpenAPISchema.Property] = [
       .required("version", .integer()), .required("offset", .integer()),
       .required("time", .string(format: "date-time")),
       .required("caller", .string().nullable), .required("type", .string().nullable),
       .required("value", .any),
-    ])
+    ]
+    if let decided { members.append(.optional("decided", decided)) }
+    let event = OpenAPISchema.object(members)
     let page = OpenAPISchema.object([
       .required("version", .integer()), .required("events", .array(of: .named("StoredEvent", event))),
       .required("next", .string().nullable), .required("state", .condition),
@@ -51,6 +56,22 @@ extension PublishedSchema {
       .parameter("_cursor", in: .query, .string(), "The version after which the page begins.")
       .parameter("_after", in: .query, .string(), "A position that the tables must have reached.")
       .responds(200, "The events, oldest first.", .json(.named("History", page)))
+  }
+
+  /// The decided values of an event of any type; nil if no handler decides.
+  private var decided: OpenAPISchema? {
+    if decidedFields.isEmpty { return nil }
+    let members = Dictionary(grouping: decidedFields, by: \.name).sorted { $0.key < $1.key }.map {
+      name, fields -> OpenAPISchema.Property in
+      let field = fields[0]
+      guard fields.allSatisfy({ $0.column == field.column && $0.isRepeated == field.isRepeated }) else {
+        return .optional(name, .any)
+      }
+      let type = OpenAPISchema.value(field.column.type)
+      let value = field.column.isNullable ? type.nullable : type
+      return .optional(name, field.isRepeated ? .array(of: value) : value)
+    }
+    return .named("Decided", .object(members))
   }
 
   /// The values of a topic's events, one for each type.

@@ -59,12 +59,15 @@ struct EventRoutes: Sendable {
 
     switch await submit(request) {
     case .refused(let refusal): throw TablesError(refusal)
-    case .appended(let position, let versions, let isRepeated):
+    case .appended(let position, let versions, let decided, let isRepeated):
       exchange.fields.append("Varve-Position", position)
-      let body: JSONValue = [
-        "versions": .array(versions.map { .integer($0) }), "position": [.string(position)],
-        "repeated": .bool(isRepeated),
-      ]
+      var members = [JSONObject.Member(key: "versions", value: .array(versions.map { .integer($0) }))]
+      if let decided {
+        members.append(.init(key: "decided", value: .array(try decided.map { try JSONValue(rows: $0) })))
+      }
+      members.append(.init(key: "position", value: [.string(position)]))
+      members.append(.init(key: "repeated", value: .bool(isRepeated)))
+      let body = JSONValue.object(JSONObject(members))
       try await exchange.respond(
         HTTPResponse(contentType: "application/json", body: ByteBuffer(body.text() + "\n")))
     }
@@ -127,7 +130,7 @@ struct EventRoutes: Sendable {
       // Retention, compaction or an erasure may have removed the event.
       guard let stored = batch.first(where: { $0.offset == offset }) else { continue }
       bytes += stored.record.contentBytes
-      events.append(json(of: stored, version: version, found))
+      events.append(try json(of: stored, version: version, found))
     }
     let page: JSONValue = [
       "version": .integer(found.version), "events": .array(events),
@@ -172,7 +175,7 @@ struct EventRoutes: Sendable {
     return found
   }
 
-  private func json(of stored: StoredRecord, version: Int64, _ index: Index) -> JSONValue {
+  private func json(of stored: StoredRecord, version: Int64, _ index: Index) throws -> JSONValue {
     func text(_ bytes: ByteBuffer) -> JSONValue {
       .string(bytes.withReadableBytes { String(decoding: $0, as: UTF8.self) })
     }
@@ -182,13 +185,18 @@ struct EventRoutes: Sendable {
     // An event from before the guard need not be JSON.
     let value: JSONValue =
       stored.record.value.map { (try? JSONValue(parsing: $0.readable)) ?? text($0) } ?? .null
-    return [
+    let decided = stored.record.headers.last { $0.key == DecidedField.header }?.value
+    let event: JSONValue = [
       "version": .integer(version), "offset": .integer(stored.offset),
       "time": .string(
         Timestamp(nanoseconds: Int64(clamping: Int128(stored.timestamp) * 1_000_000)).description),
       "caller": stored.offset < index.callersFrom ? .null : header(EventInput.callerHeader),
       "type": header(index.input.typeHeader), "value": value,
     ]
+    guard let decided, stored.offset >= index.callersFrom, let members = event.object?.members else {
+      return event
+    }
+    return .object(JSONObject(members + [.init(key: "decided", value: try JSONValue(rows: decided))]))
   }
 }
 

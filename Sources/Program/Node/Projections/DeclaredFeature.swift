@@ -40,6 +40,7 @@ package struct DeclaredFeature: NodeFeature {
   private let configuration: ProjectionsConfiguration
   private let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
   private let erasureCalls: PeerMethod<Int, ErasureProgress>
+  private let divergences: PeerMethod<String, Bool>
   /// Nil unless the nodes of a cluster share their tables.
   private let buildFailures: PeerMethod<String, String>?
   private var settings = DeclaredSettings()
@@ -48,6 +49,7 @@ package struct DeclaredFeature: NodeFeature {
     configuration = node.projections
     appends = PeerMethod("events", context.calls)
     erasureCalls = PeerMethod("erasure", context.calls)
+    divergences = PeerMethod("divergence", context.calls)
     buildFailures = node.sharesTablesInCluster ? PeerMethod("build-failure", context.calls) : nil
     settings.limits.statementTimeout = configuration.statementTimeout
     settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
@@ -65,6 +67,9 @@ package struct DeclaredFeature: NodeFeature {
     let engine = try await scope.need(ProjectionsFeature.self).engine
     try await scope.waitForLog()
     var settings = settings
+    settings.reportDivergence = { [divergences] name in
+      _ = try await divergences.callLeader(name.text, isRepeatable: true)
+    }
     if let buildFailures {
       settings.fetchBuildFailure = { [router = scope.context.calls] name in
         guard let leader = router.leader else { return nil }
@@ -108,6 +113,7 @@ package struct DeclaredFeature: NodeFeature {
       scope.every(.seconds(1), "declaration-folder", after: .zero, on: loop) { try await folder.scan() }
     }
     try await appends.start(scope) { request, _ in try await catalogue.append(request) }
+    try await divergences.start(scope) { [weak catalogue] name, _ in catalogue?.noteDivergence(of: name) }
     try await buildFailures?.start(scope) { [weak catalogue] name, _ in catalogue?.buildFailure(of: name) }
     scope.health.state = health(of: running)
     scope.reportHealth { health(of: running) }

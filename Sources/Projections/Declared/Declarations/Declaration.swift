@@ -20,17 +20,42 @@ public struct Declaration: Sendable {
     let fingerprint: String
   }
 
+  /// A statement of a handler, in the form that runs while the guard decides.
+  public struct GuardStep: Sendable {
+    public enum Kind: Sendable {
+      case write
+      case requirement(name: String)
+      case decision([DecidedField])
+    }
+
+    public let kind: Kind
+    public let statement: CheckedStatement
+    let source: SourceFile.Statement
+  }
+
   /// An `@on` directive with its statements.
   public struct Handler: Sendable {
     public let selector: EventSelector
+    /// The selector of a replay. It lacks the fields that only the guard needs, and reads the decided values instead.
+    public let replaySelector: EventSelector
+    /// The statements of a replay.
     public let statements: [CheckedStatement]
+    /// All statements, requirements and decisions in the order of the file; empty unless the topic is guarded.
+    public let guardSteps: [GuardStep]
     public let line: Int
+    /// The directive and the statements of a replay.
     let source: SourceFile.Section
-    /// Covers all but the list of event types.
+    /// Covers what a replay does, except for the list of event types.
     let fingerprint: String
 
     /// The events as the directive names them, for metrics and messages.
     public var label: String { selector.label }
+
+    public var decidedFields: [DecidedField] {
+      guardSteps.flatMap { step -> [DecidedField] in
+        if case .decision(let fields) = step.kind { fields } else { [] }
+      }
+    }
   }
 
   /// The treatment of rejected events.
@@ -40,6 +65,8 @@ public struct Declaration: Sendable {
     public var deadLetters: TopicName?
   }
 
+  /// The header in which a guard records the digest of the rows that a batch has changed.
+  public static let digestHeader = "varve_digest"
   public static let bytesMaximum = 256 << 10
   static let inputsMaximum = 64
   static let tablesMaximum = 64

@@ -68,14 +68,28 @@ extension Declaration {
   /// A digest of the handlers of each single type, of tombstones, and of all other events.
   private var treatments: [EventSelector.Events: String] {
     var steps: [EventSelector.Events: [String]] = [:]
-    for type in ignoredTypes { steps[.types([type])] = ["ignore", type] }
-    for handler in handlers {
+    for type in passedTypes { steps[.types([type])] = ["ignore", type] }
+    for handler in replayedHandlers {
       let selector = handler.selector
       let step = [handler.selector.topic?.text ?? "", handler.fingerprint]
       if selector.types.isEmpty { steps[selector.events, default: []] += step }
       for type in selector.types { steps[.types([type]), default: []] += step + [type] }
     }
     return steps.mapValues(digest)
+  }
+
+  /// A handler that only requires and decides means nothing to a replay, except that its events are known.
+  private var replayedHandlers: [Handler] {
+    let written = Set(handlers.filter { !$0.statements.isEmpty }.map(\.selector.events))
+    return handlers.filter {
+      !$0.statements.isEmpty || $0.selector.types.isEmpty && !written.contains($0.selector.events)
+    }
+  }
+
+  /// The types that a replay knows, and for which it runs no statement.
+  private var passedTypes: Set<String> {
+    Set(handlers.flatMap(\.selector.types)).subtracting(replayedHandlers.flatMap(\.selector.types))
+      .union(ignoredTypes)
   }
 
   // MARK: Fingerprints
@@ -85,16 +99,16 @@ extension Declaration {
     digest(of: [
       inputsFingerprint, "\(isOrderFree)",
       digest(of: (tables + indexes).filter(\.affectsRows).map(\.fingerprint).sorted()),
-      digest(of: handlers.flatMap { [$0.selector.description, $0.fingerprint] }),
-      digest(of: ignoredTypes.sorted()),
+      digest(of: replayedHandlers.flatMap { [$0.replaySelector.description, $0.fingerprint] }),
+      digest(of: passedTypes.sorted()),
     ])
   }
 
   private var inputsFingerprint: String { digest(of: inputs.map(\.description)) }
 
-  func wholeFingerprint(readerParts: [String]) -> String {
+  func wholeFingerprint(partsWithoutRows: [String]) -> String {
     let policy = ["\(errorPolicy.rejectsMaximum ?? -1)", errorPolicy.deadLetters?.text ?? ""]
-    return digest(of: [rowsFingerprint] + policy + (indexes.map(\.fingerprint) + readerParts).sorted())
+    return digest(of: [rowsFingerprint] + policy + (indexes.map(\.fingerprint) + partsWithoutRows).sorted())
   }
 }
 

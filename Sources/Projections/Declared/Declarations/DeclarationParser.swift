@@ -12,7 +12,9 @@ struct DeclarationParser {
   private typealias Directive = SourceFile.Directive
   private typealias Statement = SourceFile.Statement
 
-  private static let directives = ["from", "on", "ignore", "errors", "order", "query", "changes"]
+  private static let directives = [
+    "from", "on", "require", "decide", "ignore", "errors", "order", "query", "changes",
+  ]
 
   private var declaration: Declaration
   private let sections: [SourceFile.Section]
@@ -22,8 +24,9 @@ struct DeclarationParser {
   /// The tables and views whose definitions have errors.
   private var brokenRelations: Set<String> = []
   private var tableOffsets: [String: Int] = [:]
-  /// The fingerprints of the parts that only concern readers: views, queries and `@changes`.
-  private var readerParts: [String] = []
+  /// The fingerprints of the parts that do not decide which rows a log gives: views, queries, `@changes`, requirements and decisions.
+  private var partsWithoutRows: [String] = []
+  private var decisions: [HandlerParser.Decision] = []
 
   init(_ empty: Declaration, _ file: SourceFile, samples: [TopicName: EventSample]) {
     declaration = empty
@@ -58,7 +61,8 @@ struct DeclarationParser {
     guard errors.isEmpty else { throw DeclarationError(declaration.name.text, errors, in: declaration.text) }
     declaration.schema.inputs = declaration.inputs
     declaration.schema.selectors = declaration.handlers.map(\.selector)
-    declaration.fingerprint = declaration.wholeFingerprint(readerParts: readerParts)
+    declaration.schema.decidedFields = decisions.map(\.field)
+    declaration.fingerprint = declaration.wholeFingerprint(partsWithoutRows: partsWithoutRows)
     declaration.warnings = Diagnostic.list(
       .warning, emptyTables + declaration.mismatches(with: samples), in: declaration.text)
     return declaration
@@ -78,9 +82,17 @@ struct DeclarationParser {
   }
 
   private mutating func checkStructure() {
+    var isInHandler = false
     for section in sections {
+      if !section.isGuardPart { isInHandler = section.directive?.name == "on" }
       if let directive = section.directive, !Self.directives.contains(directive.name) {
         errors.append(directive.unknown(among: Self.directives))
+      } else if let directive = section.directive, section.isGuardPart {
+        if isInHandler { continue }
+        errors.append(
+          directive.error(
+            "@\(directive.name) belongs to a handler", hint: "put it below an @on, or between its statements")
+        )
       } else if !["on", "query"].contains(section.directive?.name),
         let stray = section.statements.first(where: { $0.tokens[0].text != "create" })
       {
@@ -126,6 +138,11 @@ struct DeclarationParser {
           throw directive.error(
             "a guarded topic must be the only topic of its projection",
             hint: "join it with other topics in a second projection")
+        }
+        if input.isGuarded, let header = input.typeHeader,
+          [DecidedField.header, Declaration.digestHeader].contains(header)
+        {
+          throw directive.error("only the guard writes the header \(header), so it cannot have the type")
         }
         declaration.inputs.append(input)
       } catch {
@@ -232,14 +249,14 @@ struct DeclarationParser {
         .init(
           name: name, create: create, affectsRows: isUnique || createTable != nil,
           fingerprint: statement.fingerprint))
-    case .view: readerParts.append(statement.fingerprint)
+    case .view: partsWithoutRows.append(statement.fingerprint)
     }
     return true
   }
 
   /// Records an error, unless it may only be due to a definition whose own error has been recorded.
   private mutating func report(_ error: SourceError, in statement: Statement) {
-    if !statement.tokens.contains(where: { brokenRelations.contains($0.text) }) { errors.append(error) }
+    if !statement.names(anyOf: brokenRelations) { errors.append(error) }
   }
 
   private var emptyTables: [SourceError] {
@@ -253,59 +270,18 @@ struct DeclarationParser {
   // MARK: Handlers and queries
 
   private mutating func parseHandler(_ directive: Directive, _ statements: [Statement]) throws(SourceError) {
-    let selector = try directive.arguments.parse { text throws(SourceError) in
-      try EventSelector(parsing: text, inputs: declaration.inputs, schemas: declaration.schemas)
-    }
-    guard !statements.isEmpty else {
-      throw directive.error(
-        "@on has no statement below it",
-        hint: "list types that share statements in one @on, with commas, and types of no interest in @ignore")
-    }
-    if let excess = statements.dropFirst(Declaration.handlerStatementsMaximum).first {
-      throw excess.source.error(
-        "a handler may have at most \(Declaration.handlerStatementsMaximum) statements")
-    }
-    let parameters = selector.parameters
-    var checked: [CheckedStatement] = []
-    // Finding a hint takes time, which a file with thousands of errors must not multiply.
-    for statement in statements where errors.count < 5 * Diagnostic.countMaximum {
-      if let (path, _) = zip(statement.tokens, statement.tokens.dropFirst()).first(where: {
-        $0.kind == .parameter && $1.text == "."
-      }) {
-        errors.append(
-          SourceError(
-            at: path.range.lowerBound, "a parameter cannot be a path",
-            hint:
-              "name the field in the signature, as in (customer.name text as customer), and write :customer"))
-        continue
-      }
-      let unknown = statement.parameters(notIn: parameters)
-      errors += unknown.map {
-        $0.error(
-          ":\($0.text) is not in the signature of \(selector.label)",
-          hint: $0.text == "_caller"
-            ? "only a guard knows the caller: add `guarded` to @from"
-            : selector.hint(forUnknown: $0.text, samples))
-      }
-      guard unknown.isEmpty else { continue }
-      do {
-        checked.append(
-          try statement.source.parse { text throws(SourceError) in
-            try checker.write(text, parameters: parameters)
-          })
-      } catch {
-        report(error, in: statement)
-      }
-    }
-    guard checked.count == statements.count else { return }
-    // Only the description of the whole selector covers the protobuf messages that it reads.
-    let readsProtobuf = declaration.inputs.contains { $0.isProtobuf && selector.reads($0.topic) }
-    let fields = readsProtobuf ? selector.description : selector.signature.description
-    declaration.handlers.append(
-      Declaration.Handler(
-        selector: selector, statements: checked, line: directive.line,
-        source: SourceFile.Section(directive: directive, statements: statements),
-        fingerprint: digest(of: [fields] + statements.map(\.fingerprint))))
+    let start = sections.firstIndex { $0.directive?.offset == directive.offset } ?? sections.count
+    var parser = try HandlerParser(
+      directive, in: declaration, checker, samples: samples, brokenRelations: brokenRelations,
+      // Finding a hint takes time, which a file with thousands of errors must not multiply.
+      errorsMaximum: 5 * Diagnostic.countMaximum - errors.count)
+    defer { errors += parser.errors }
+    let parts = sections.dropFirst(start + 1).prefix(while: \.isGuardPart)
+    guard let handler = try parser.parse(statements, parts, after: &decisions) else { return }
+    declaration.handlers.append(handler)
+    guard !parts.isEmpty else { return }
+    let position = "\(declaration.handlers.count)"
+    partsWithoutRows.append(digest(of: ["guard", position, handler.selector.description] + parser.steps))
   }
 
   private mutating func parseQuery(_ directive: Directive, _ statements: [Statement]) throws(SourceError) {
@@ -335,7 +311,7 @@ struct DeclarationParser {
         try checker.query(text, parameters: parameters)
       }
       declaration.schema.queries.append(PublishedSchema.Query(name.text, signature, query))
-      readerParts.append(digest(of: ["query", name.text, signature.description, statement.fingerprint]))
+      partsWithoutRows.append(digest(of: ["query", name.text, signature.description, statement.fingerprint]))
     } catch {
       report(error, in: statement)
     }
@@ -375,7 +351,7 @@ struct DeclarationParser {
     }
     try arguments.finish()
     declaration.schema.changes[table.name] = filters
-    readerParts.append(digest(of: ["changes", table.name] + filters))
+    partsWithoutRows.append(digest(of: ["changes", table.name] + filters))
     refuseUpdates(of: filters, in: table.name)
   }
 
@@ -403,8 +379,10 @@ extension SourceFile.Statement {
     tokens.prefix { $0.text != "(" && $0.text != "as" }.dropFirst(2).last?.text
   }
 
+  func names(anyOf relations: Set<String>) -> Bool { tokens.contains { relations.contains($0.text) } }
+
   /// Returns the first use of each unknown parameter, without its colon.
-  fileprivate func parameters(notIn known: [Relation.Column]) -> [SourceFile.Fragment] {
+  func parameters(notIn known: [Relation.Column]) -> [SourceFile.Fragment] {
     var seen = Set(known.map { ":" + $0.name })
     return tokens.filter { $0.kind == .parameter && $0.text.hasPrefix(":") && seen.insert($0.text).inserted }
       .prefix(Diagnostic.countMaximum)

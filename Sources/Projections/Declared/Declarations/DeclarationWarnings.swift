@@ -68,7 +68,11 @@ extension Declaration {
   public func warnings(plannedBy tables: TableReader) async throws(DatabaseError) -> [Diagnostic] {
     var found: [SourceError] = []
     for handler in handlers {
-      for (checked, statement) in zip(handler.statements, handler.source.statements) {
+      let statements =
+        handler.guardSteps.isEmpty
+        ? Array(zip(handler.statements, handler.source.statements))
+        : handler.guardSteps.map { ($0.statement, $0.source) }
+      for (checked, statement) in statements {
         guard let scanned = try await tables.fullScans(of: checked).first else { continue }
         // The plan may name an alias of the table.
         let table =

@@ -19,6 +19,8 @@ public struct DeclaredSettings: Sendable {
   /// Calls `DeclarationRegistry.buildFailure` on the leader, and returns nil if no leader responds. It is set if the nodes of a cluster
   /// share their tables.
   public var fetchBuildFailure: (@Sendable (ProjectionName) async -> String?)?
+  /// Calls `DeclarationRegistry.noteDivergence` on the leader.
+  public var reportDivergence: (@Sendable (ProjectionName) async throws -> Void)?
   /// It is stored with each declaration, so that all nodes and replays agree.
   public var stopsAtUnknownTypes = false
   public var compiledProjections: Set<ProjectionName> = []
@@ -47,6 +49,7 @@ final class DeclaredContext: Sendable {
   let changes = ChangeCounter()
   let owner = LockedValue(Owner())
   let copies = TemporaryCopies()
+  let divergences = LockedValue<[ProjectionName: DivergencePolicy]>([:])
 
   init(
     _ settings: DeclaredSettings, log: EventLog, engine: ProjectionEngine, loop: EventLoop, logger: Logger,

@@ -60,6 +60,10 @@ struct DecodedEvents: Sendable {
   /// The key of each event, if the topic is guarded.
   var keys: [(history: KeyHistory, version: Int64)?] = []
   var receipts: [Int: (Receipt, time: Int64)] = [:]
+  /// The headers with decided values, at least of the events with receipts.
+  var decided: [Int: ByteBuffer] = [:]
+  /// The digests of the guard's rounds, each with the index of the round's last event.
+  var digests: [(last: Int, digest: BatchDigest)] = []
   fileprivate var typeIndexes: [String: Int] = [:]
   fileprivate var bytes = 0
 
@@ -90,8 +94,16 @@ struct DecodedEvents: Sendable {
 }
 
 extension Declaration.Handler {
+  fileprivate var place: String { "@on \(label) in line \(line)" }
+
   /// The values of one run.
   fileprivate var parameterNames: [String] { Set(statements.flatMap { $0.parameters.map(\.name) }).sorted() }
+
+  /// The values of one run that the guard takes from the event.
+  var guardParameterNames: [String] {
+    Set(guardSteps.flatMap { $0.statement.parameters.map(\.name) })
+      .intersection(selector.parameters.map(\.name)).sorted()
+  }
 }
 
 /// The first half of applying events, which needs no tables and may run on another thread.
@@ -103,13 +115,19 @@ final class HandlerDecoder {
   private var captured: [CapturedJSON?]
   private var prepared: Set<PartitionID> = []
 
-  init(_ declaration: Declaration) {
+  /// - Parameter isForGuard: true for events that have yet to be decided, whose runs are for `HandlerRunner.decide`.
+  init(_ declaration: Declaration, isForGuard: Bool = false) {
     topics = declaration.topics
     isGuarded = declaration.guardedTopic != nil
     captured = declaration.inputs.map { $0.format == .captured ? CapturedJSON() : nil }
+    let handlers = declaration.handlers.map { handler -> EventDecoder.Handler in
+      isForGuard
+        ? (handler.selector, handler.guardParameterNames) : (handler.replaySelector, handler.parameterNames)
+    }
     decoder = EventDecoder(
-      inputs: declaration.inputs, handlers: declaration.handlers.map { ($0.selector, $0.parameterNames) },
-      ignoring: declaration.ignoredTypes, schemas: declaration.schemas)
+      inputs: declaration.inputs, handlers: handlers, ignoring: declaration.ignoredTypes,
+      schemas: declaration.schemas)
+    decoder.decidedFrom = declaration.schema.callersFrom
   }
 
   /// Before the first rows of a captured topic, reads the descriptions of tables that precede them.
@@ -163,6 +181,9 @@ final class HandlerDecoder {
           } else {
             output.keys.append(nil)
           }
+          if let digest = record.header(Declaration.digestHeader).flatMap(BatchDigest.init(parsing:)) {
+            output.digests.append((output.events.count, digest))
+          }
         }
         if var receipt = Receipt(in: record) {
           // The last event of a request gets the versions of all.
@@ -173,6 +194,10 @@ final class HandlerDecoder {
             output.receipts[output.events.count - 1] = nil
           }
           output.receipts[output.events.count] = (receipt, record.timestamp)
+          if isGuarded, record.offset >= decoder.decidedFrom, let header = record.header(DecidedField.header)
+          {
+            output.decided[output.events.count] = header
+          }
         }
         let type = output.index(ofType: decoder.type ?? "")
         output.events.append(
@@ -215,6 +240,9 @@ final class HandlerRunner {
   private static let calmEvents = 65_536
 
   let writer: EventWriter
+  let decider: HandlerDecider
+  /// The sum of the row hashes of each event that `apply` has run, by its index, if the writer hashes rows.
+  private(set) var rowHashes: [UInt64] = []
   /// The statements of each handler.
   private var statements: [Range<Int>] = []
   /// The places of each statement's parameters among the values of a run.
@@ -236,32 +264,39 @@ final class HandlerRunner {
 
   init(_ declaration: Declaration, observing relations: [Relation] = [], limits: WriteLimits = WriteLimits())
   {
-    writer = EventWriter(declaration.handlers.flatMap(\.statements), observing: relations, limits: limits)
+    let replayed = declaration.handlers.flatMap(\.statements)
+    let guarding = declaration.handlers.flatMap(\.guardSteps).map(\.statement)
+    writer = EventWriter(replayed + guarding, observing: relations, limits: limits)
+    decider = HandlerDecider(declaration, writer, from: replayed.count)
     timeout = limits.statementTimeout
     for handler in declaration.handlers {
       let names = handler.parameterNames
       statements.append(places.count..<places.count + handler.statements.count)
       for statement in handler.statements {
         places.append(statement.parameters.compactMap { names.firstIndex(of: $0.name) })
-        labels.append("@on \(handler.label) in line \(handler.line)")
+        labels.append(handler.place)
       }
     }
+    labels += declaration.handlers.flatMap { handler in handler.guardSteps.map { _ in handler.place } }
   }
 
   /// The handler in which `run` has failed.
   var failedHandler: String? { (overdue?.statement ?? writer.failedStatement).map { labels[$0] } }
   var failedEvent: Int? { overdue?.event ?? writer.failedEvent }
 
-  /// Applies the events of requests, within `writer.write`. It throws at the first event that the tables refuse.
+  /// Decides and applies the events of requests, within `writer.write`. It throws at the first event that is refused. Afterwards
+  /// `decider` has the decided values.
   ///
   /// - Parameter beginsRequest: true for the index of a request's first event. The timeout applies to a whole request.
-  func run(_ decoded: DecodedEvents, _ range: Range<Int>, in tables: Tables, beginsRequest: (Int) -> Bool)
-    async throws(DatabaseError)
-  {
+  func decide(
+    _ decoded: DecodedEvents, _ range: Range<Int>, within room: DecisionRoom, in tables: Tables,
+    beginsRequest: (Int) -> Bool
+  ) async throws(DatabaseError) {
+    decider.begin(within: room)
     var next = range.lowerBound
     var done = range.lowerBound
     var began = clock?.monotonic
-    let isLate = try await run(decoded, from: &next, to: range.upperBound, in: tables) { _ in
+    let isLate = try await run(decoded, from: &next, to: range.upperBound, by: decider, in: tables) { _ in
       done += 1
       guard done < range.upperBound, let now = clock?.monotonic else { return false }
       if beginsRequest(done) { began = now }
@@ -286,6 +321,7 @@ final class HandlerRunner {
     var next = range.lowerBound
     var hasEnded = false
     var isLate = false
+    if writer.hashesRows { rowHashes = Array(repeating: 0, count: decoded.events.count) }
     let deadline = clock?.monotonic.advanced(by: Self.transactionTime)
     // PostgreSQL keeps each version of a row until the commit, and an update has to pass all of them.
     let enough = eventsRun + (isRemote ? 1024 : range.count * 2)
@@ -299,7 +335,7 @@ final class HandlerRunner {
     func advance(to end: Int) async throws(DatabaseError) {
       while next < end && !hasEnded {
         do throws(DatabaseError) {
-          hasEnded = try await run(decoded, from: &next, to: end, in: tables, endsAfter: ends)
+          hasEnded = try await run(decoded, from: &next, to: end, by: nil, in: tables, endsAfter: ends)
         } catch {
           guard writer.isUndone(after: error) else { throw error }
           _ = try mark(error, in: &decoded)
@@ -332,7 +368,8 @@ final class HandlerRunner {
 
   /// Returns true if `endsAfter` has ended the run.
   private func run(
-    _ decoded: DecodedEvents, from next: inout Int, to end: Int, in tables: Tables,
+    _ decoded: DecodedEvents, from next: inout Int, to end: Int, by decider: HandlerDecider?,
+    in tables: Tables,
     endsAfter: (DecodedEvents.Event) -> Bool
   ) async throws(DatabaseError) -> Bool {
     let writer = writer
@@ -344,6 +381,8 @@ final class HandlerRunner {
     while next < end {
       eventsRun += 1
       writer.beginEvent(next)
+      decider?.beginEvent(next, at: decoded.events[next].offset)
+      let hashesBefore = writer.rowHashes
       let runs = decoded.events[next].runs
       let deadline = runs.count > 1 ? clock?.monotonic.advanced(by: timeout) : nil
       for index in runs {
@@ -359,18 +398,27 @@ final class HandlerRunner {
           try await tables.flush()
           began = timer.time.monotonic
         }
-        for statement in statements[run.handler] {
-          try writer.run(statement) { parameters in
-            for place in places[statement] {
-              decoded.runs.values.bind(run.firstValue + place, to: &parameters)
+        if let decider {
+          try await decider.run(run, decoded.runs.values, in: tables)
+        } else {
+          for statement in statements[run.handler] {
+            try writer.run(statement) { parameters in
+              for place in places[statement] {
+                decoded.runs.values.bind(run.firstValue + place, to: &parameters)
+              }
             }
+            if writer.isFull { try await tables.flushIfFull() }
           }
-          if writer.isFull { try await tables.flushIfFull() }
         }
         if let began, let timer {
           try await tables.flush()
           timer.histograms[run.handler].observe(timer.time.monotonic.since(began))
         }
+      }
+      if let decider {
+        decider.endEvent()
+      } else if writer.hashesRows {
+        rowHashes[next] = writer.rowHashes &- hashesBefore
       }
       next += 1
       if endsAfter(decoded.events[next - 1]) { return true }

@@ -38,6 +38,7 @@ final class TablesApplier {
   /// Nil unless the tables are in use.
   private let counts: DeclaredCounts?
   private let runner: HandlerRunner
+  private lazy var guardDecoder = HandlerDecoder(declaration, isForGuard: true)
   private let publishers: [ChangePublisher]
   /// While `readAhead` runs, only that task uses them.
   private let input: ThreadConfined<(reader: OrderedReader, decoder: HandlerDecoder)>
@@ -110,6 +111,13 @@ final class TablesApplier {
     runner = HandlerRunner(declaration, observing: observed, limits: limits)
     runner.isRemote = store.isPostgres
     runner.clock = context.time
+    // The tables in PostgreSQL are the same for all nodes.
+    if let generation = generation?.generation, declaration.guardedTopic != nil, !store.isPostgres {
+      runner.writer.hashesRows = context.withDivergence(of: declaration.name) { policy in
+        if counts != nil { policy.recordUse(of: generation.number) }
+        return counts != nil || policy.suspectedOffset != nil
+      }
+    }
     if generation != nil { runner.timer = HandlerTimer(declaration, in: store, context) }
     let reader = OrderedReader(
       state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
@@ -398,12 +406,17 @@ final class TablesApplier {
   ) async throws {
     let partition = empty.partition
     let first = state.positions[empty.partition, default: 0]
-    let round = Guard(requests, empty, from: first, declaration, input.value.decoder, runner)
+    let settings = try context.log.topic(partition.topic).settings
+    let round = Guard(requests, empty, from: first, within: settings, declaration, guardDecoder, runner)
     while true {
       do {
         return try await commit { tables, new in
-          let (draft, decoded) = try await round.decide(in: tables, for: publishers)
+          let (accepted, decoded) = try await round.decide(in: tables, for: publishers)
+          var draft = accepted
           let end = first + Int64(draft.records.count)
+          if runner.writer.hashesRows && end > first {
+            draft.seal(with: BatchDigest(runner.writer.rowHashes, of: first..<end, in: state.revision))
+          }
           let chunk = Chunk(decoded: decoded, positions: [partition: end], orderOffset: state.orderOffset)
           try await account(for: chunk, decoded.events.indices, in: &new, tables)
           // An error of the database must show before the events are durable.
@@ -458,6 +471,13 @@ final class TablesApplier {
   ) async throws -> Int {
     let end = try await runner.apply(&chunk.decoded, range, endingAt: boundary, in: tables)
     if let stop = firstStop(in: chunk.decoded, range.lowerBound..<end) { throw Stop(event: stop.event) }
+    if let generation, runner.writer.hashesRows {
+      for offset in chunk.decoded.divergences(
+        in: range.lowerBound..<end, runner.rowHashes, of: state.revision)
+      {
+        try context.noteDivergence(of: generation.generation, isInUse: counts != nil, at: offset)
+      }
+    }
     try await account(for: chunk, range.lowerBound..<end, in: &new, tables)
     return end
   }
@@ -518,11 +538,25 @@ final class TablesApplier {
       partition: event.partition, offset: LogOffset(event.offset),
       cause: event.type.isEmpty ? event.cause : "\(event.type): \(event.cause)",
       time: context.time.wall.milliseconds)
+    let isFirstStop = state.failure == nil
     try await store.change { try $0.writer.setFailure(failure) }
     state.failure = failure
     try generation?.recordCommit(state)
+    if isFirstStop && suspectsTables(ofRejecting: event) {
+      throw DatabaseError.divergence(
+        "it rejects the event at offset \(event.offset), which the guard has accepted")
+    }
     try await reconcileChanges()
     return failure
+  }
+
+  /// True if a rebuild may get past an event, because the event fits the leader's copy of the tables.
+  private func suspectsTables(ofRejecting event: RejectedEvent) -> Bool {
+    guard let number = generation?.generation.number, counts != nil, !store.isPostgres,
+      event.offset >= state.revision.guardedFrom ?? .max
+    else { return false }
+    let now = context.time.monotonic
+    return context.withDivergence(of: declaration.name) { $0.condemns(number, at: nil, now: now) }
   }
 
   private func explain(_ limit: ExceededLimit, at event: RejectedEvent) async throws

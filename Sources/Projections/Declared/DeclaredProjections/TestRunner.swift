@@ -19,11 +19,12 @@ public struct TestRunner: Sendable {
     self.loop = loop
   }
 
-  /// Runs a test on each store twice: with as few transactions as its queries allow, and with one for each event.
+  /// Runs a test on each store twice: with as few transactions as its queries allow, and with one for each event. The events that a
+  /// guard has accepted are also replayed.
   ///
   /// - Returns: the outcome of the first run, and a description of how a later run differs from it.
   public func run(_ test: TestFile.Test) async throws -> (outcome: TestFile.Outcome, difference: String?) {
-    let (outcome, tables) = try await run(test, in: nil, isOneByOne: false)
+    let (outcome, tables, accepted) = try await run(test, in: nil, isOneByOne: false)
     var repetitions: [(String, PostgresSettings?, Bool)] = [("with a transaction for each event", nil, true)]
     if let postgres {
       repetitions += [("on PostgreSQL", postgres, false), ("on PostgreSQL", postgres, true)]
@@ -41,36 +42,75 @@ public struct TestRunner: Sendable {
         return (outcome, "query \(index + 1) returns other rows, or another order, \(label)")
       }
     }
-    return (outcome, nil)
+    if accepted.isEmpty { return (outcome, nil) }
+    if let difference = try await replay(accepted, in: nil, expecting: tables) {
+      return (outcome, difference)
+    }
+    guard let postgres else { return (outcome, nil) }
+    return (
+      outcome, try await replay(accepted, in: postgres, expecting: tables).map { $0 + " on PostgreSQL" }
+    )
+  }
+
+  /// Returns a description of how a replay of accepted events differs from the tables of the guard.
+  private func replay(
+    _ accepted: [(PartitionID, StoredRecord)], in postgres: PostgresSettings?,
+    expecting expected: [String: [[SQLValue]]]
+  ) async throws -> String? {
+    try await Store.withTemporary(in: postgres, on: loop) { store in
+      let result = try await TrialTables(declaration, in: store).apply(records: accepted)
+      if let event = result.rejected.first {
+        return "the accepted event \(event.offset + 1) is rejected, because \(event.cause), in a replay"
+      }
+      let tables = try await contents(of: store)
+      return expected.keys.filter { expected[$0] != tables[$0] }.min().map {
+        "the table \($0) has other rows in a replay"
+      }
+    }
+  }
+
+  private func contents(of store: Store) async throws -> [String: [[SQLValue]]] {
+    var tables: [String: [[SQLValue]]] = [:]
+    for table in declaration.schema.relations where table.query == nil {
+      tables[table.name] = try await store.contents(of: table, limit: .max).rows
+    }
+    return tables
   }
 
   private func run(_ test: TestFile.Test, in postgres: PostgresSettings?, isOneByOne: Bool) async throws -> (
-    outcome: TestFile.Outcome, tables: [String: [[SQLValue]]]
+    outcome: TestFile.Outcome, tables: [String: [[SQLValue]]], accepted: [(PartitionID, StoredRecord)]
   ) {
     try await Store.withTemporary(in: postgres, on: loop) { store in
       let trial = try await TrialTables(declaration, in: store)
+      let trialGuard = declaration.guardedTopic.map { TrialGuard(declaration, of: $0, in: store) }
+      var accepted: [(PartitionID, StoredRecord)] = []
       var outcome = TestFile.Outcome()
       var applied = 0
       for (index, end) in (test.queries.map(\.events) + [test.events.count]).enumerated() {
         while applied < end {
           let events = test.events[applied..<(isOneByOne ? applied + 1 : end)]
+          applied = events.endIndex
+          if let trialGuard {
+            for (number, verdict) in zip(events.indices, try await trialGuard.decide(events.map(\.record))) {
+              switch verdict {
+              case .accepted(let record): accepted.append((PartitionID(events[number].topic, 0), record))
+              case .refused(let cause): outcome.rejections[number] = cause
+              }
+            }
+            continue
+          }
           let result = try await trial.apply(records: events.map { (PartitionID($0.topic, 0), $0.record) })
           for (number, event) in zip(events.indices, events) {
             outcome.rejections[number] =
               result.rejected.first { $0.partition.topic == event.topic && $0.offset == event.record.offset }?
               .cause
           }
-          applied = events.endIndex
         }
         if index < test.queries.count {
           outcome.rows.append(try await store.rows(test.queries[index].statement))
         }
       }
-      var tables: [String: [[SQLValue]]] = [:]
-      for table in declaration.schema.relations where table.query == nil {
-        tables[table.name] = try await store.contents(of: table, limit: .max).rows
-      }
-      return (outcome, tables)
+      return (outcome, try await contents(of: store), accepted)
     }
   }
 }

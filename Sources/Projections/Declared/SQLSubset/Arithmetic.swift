@@ -110,9 +110,10 @@ extension Translator {
 
   /// Tests the range of a result that may be a real in SQLite, and a numeric in PostgreSQL.
   func checkedInteger(_ sql: SQL) -> Value {
-    if hasOwnFunctions, !overflowIsNull {
+    if hasOwnFunctions, !overflowIsNull || isForGuard {
       return Value(
-        SQL(sqlite: "varve_integer(\(sql))", postgres: sql).typed(.integer), .integer, isNullable: false)
+        SQL(sqlite: "varve_integer(\(sql))", postgres: sql).typed(.integer), .integer,
+        isNullable: overflowIsNull)
     }
     let below: SQL = "-9223372036854775809"
     let above: SQL = "9223372036854775808"
@@ -159,12 +160,25 @@ extension Translator {
     let high = 1e150
     if case .real(let number)? = value.constant, (low..<high).contains(abs(number)) { return value.sql }
     let size = SQL.call("abs", [value.sql])
-    return
-      "(CASE WHEN \(size) < \(Value(real: low).sql) THEN 0.0 WHEN \(size) < \(Value(real: high).sql) THEN \(value.sql) END)"
+    let limit = Value(real: high).sql
+    let rest: SQL =
+      isForGuard
+      ? "WHEN \(size) >= \(limit) THEN \(Self.failure) ELSE \(value.sql)"
+      : "WHEN \(size) < \(limit) THEN \(value.sql)"
+    return "(CASE WHEN \(size) < \(Value(real: low).sql) THEN 0.0 \(rest) END)"
+  }
+
+  /// The result of an operation that is NULL outside of its range, and an overflow while a guard decides.
+  func ranged(_ sql: SQL, _ type: ColumnType, if isInRange: SQL) -> Value {
+    guard isForGuard else { return Value(sql, type, if: isInRange) }
+    return Value(
+      "(CASE \(isInRange) WHEN true THEN \(sql) WHEN false THEN \(Self.failure) END)", type, isNullable: true)
   }
 
   var hasOwnFunctions: Bool { purpose == .query || purpose == .handler }
 
   /// An expression for which SQLite itself raises "integer overflow".
   private static let overflow: SQL = "abs(-9223372036854775808)"
+  /// An overflow in both databases. The subquery keeps PostgreSQL from computing it while it plans.
+  private static let failure = SQL(sqlite: overflow, postgres: "(SELECT 9223372036854775807) + 1")
 }

@@ -60,7 +60,7 @@ extension Translator {
       let scaled: SQL = "\(real) * \(Value(real: factor).sql)"
       // Doubling is exact, whereas adding a half is not.
       let nearest: SQL = "\(SQL.call("trunc", ["\(scaled) * 2"])) - \(SQL.call("trunc", [scaled]))"
-      return Value(
+      return ranged(
         "CAST(\(nearest) AS \(type.sql))", type,
         if: "\(SQL.call("abs", [real])) < \(Value(real: 9e18 / factor).sql)")
     case (.text?, .integer):

@@ -1,5 +1,25 @@
 import Database
 
+/// The columns and constraints of `CREATE TABLE`, in an order in which both databases report the same constraint if a row violates
+/// several. PostgreSQL tests checks by their names and keys from the first to the last. SQLite tests checks as they are written and
+/// keys from the last to the first.
+struct TableParts {
+  var columns: [SQL] = []
+  var keys: [SQL] = []
+  /// The unique indexes, which SQLite would test before all keys if they were created after the table.
+  var indexKeys: [SQL] = []
+  var checks: [SQL] = []
+
+  fileprivate func create(_ table: Relation) -> SQL {
+    let sorted = checks.sorted { $0.text.postgres.utf8.lexicographicallyPrecedes($1.text.postgres.utf8) }
+    let reversed = Array((keys + indexKeys).reversed())
+    let body = SQL(
+      sqlite: "(\(columns + reversed + sorted)) STRICT, WITHOUT ROWID",
+      postgres: "(\(columns + keys + sorted))")
+    return "CREATE TABLE \(SQL(name: table.name)) \(body)"
+  }
+}
+
 // `create table`, `create index` and `create view`.
 extension SQLChecker {
   static let columnsMaximum = 200
@@ -32,6 +52,7 @@ extension SQLChecker {
     var defaults: [String: SQL] = [:]
     var uniqueKeys: [[String]] = []
     var checks: [SQL] = []
+    var overflowTests: [(sql: DialectSQL, columns: Set<String>)] = []
     for (item, index) in constraints {
       let kind = item.string("contype")
       guard kind != "CONSTR_FOREIGN" else {
@@ -71,6 +92,7 @@ extension SQLChecker {
         name([stored], index == nil ? ["check"] : [subject, "check"])
         checks.append(
           "CONSTRAINT \(SQL(name: stored)) CHECK \(try translator.condition(item.child("raw_expr")).sql)")
+        if let test = try overflowTest(of: item.child("raw_expr"), in: table) { overflowTests.append(test) }
       case ("CONSTR_PRIMARY", _), ("CONSTR_UNIQUE", _):
         let names = try Self.key(
           index.map { [table.columns[$0].name] } ?? item.names("keys"), of: table, at: item
@@ -101,33 +123,54 @@ extension SQLChecker {
       checks.append("CONSTRAINT \(name) CHECK (\(SQL(name: column.name)) BETWEEN \(-largest) AND \(largest))")
     }
 
-    var parts = table.columns.map { column -> SQL in
+    var parts = TableParts(checks: checks)
+    parts.columns = table.columns.map { column -> SQL in
       let value: SQL = defaults[column.name].map { " DEFAULT (\($0))" } ?? ""
       return "\(SQL(name: column.name)) \(column.type.sql)\(column.isNullable ? "" : " NOT NULL")\(value)"
     }
-    parts +=
-      ([table.key] + uniqueKeys).enumerated().flatMap { Self.constraints(forKey: $1, number: $0, of: table) }
-      + checks
-    let sql = try translator.finish(Self.create(table, parts), at: node)
+    for (number, key) in ([table.key] + uniqueKeys).enumerated() {
+      Self.add(key: key, number: number, of: table, to: &parts)
+    }
+    let sql = try translator.finish(parts.create(table), at: node)
     relations.append(table)
     details[table.name] = Details(
       uniqueKeys: uniqueKeys.map(Set.init), columnsWithDefault: Set(defaults.keys), parts: parts,
-      limitedKeys: [table.key] + uniqueKeys)
+      overflowTests: overflowTests, limitedKeys: [table.key] + uniqueKeys)
     return .table(table, create: sql)
   }
 
-  private static func create(_ table: Relation, _ parts: [SQL]) -> SQL {
-    "CREATE TABLE \(SQL(name: table.name)) (\(parts))\(SQL(sqlite: " STRICT, WITHOUT ROWID", postgres: ""))"
+  /// A stored check passes if an operand is out of range, and replays depend on that. So the guard computes the condition again, in a
+  /// form that fails. Returns nil if the condition has no such operand.
+  private func overflowTest(of check: SyntaxNode, in table: Relation) throws(SourceError)
+    -> (sql: DialectSQL, columns: Set<String>)?
+  {
+    // In RETURNING, SQLite 3.40 gives every column the affinity of the first column.
+    let columns = table.columns.map { column -> NamedValue in
+      let name = SQL(name: column.name)
+      let sql = SQL(sqlite: column.type == .real ? "CAST(\(name) AS REAL)" : "(+\(name))", postgres: name)
+      return NamedValue(name: column.name, value: Value(sql, column.type, isNullable: column.isNullable))
+    }
+    func translate(isForGuard: Bool) throws(SourceError) -> (sql: SQL, value: Value) {
+      let translator = translator(for: table)
+      translator.isForGuard = isForGuard
+      translator.scope.sources[0].columns = columns
+      translator.scope.columns = columns
+      return try translator.condition(check)
+    }
+    let (sql, value) = try translate(isForGuard: true)
+    guard sql != (try translate(isForGuard: false).sql) else { return nil }
+    let test: SQL = "CASE WHEN \(sql) THEN \(Value(integer: 1).sql) END"
+    return (test.text, Set(columns.filter { value.inputs.contains($0.value.sql) }.map(\.name)))
   }
 
   /// - Parameter number: 0 for the primary key.
-  private static func constraints(forKey key: [String], number: Int, of table: Relation) -> [SQL] {
+  private static func add(key: [String], number: Int, of table: Relation, to parts: inout TableParts) {
     let name = SQL(name: table.nameOfKey(number))
-    let constraint: SQL =
-      "CONSTRAINT \(name) \(number == 0 ? "PRIMARY KEY" : "UNIQUE") (\(key.map(SQL.init(name:))))"
+    parts.keys.append(
+      "CONSTRAINT \(name) \(number == 0 ? "PRIMARY KEY" : "UNIQUE") (\(key.map(SQL.init(name:))))")
     let columns = table.columns.filter { key.contains($0.name) && $0.type.hasLength }
-    guard !columns.isEmpty else { return [constraint] }
-    return [constraint, lengthLimit(of: number == 0 ? "the primary key" : "unique key \(number)", columns)]
+    if columns.isEmpty { return }
+    parts.checks.append(lengthLimit(of: number == 0 ? "the primary key" : "unique key \(number)", columns))
   }
 
   private static func lengthLimit(
@@ -177,10 +220,12 @@ extension SQLChecker {
     // An index may be added without a rebuild, so its condition must not reject events.
     translator.overflowIsNull = true
     let filter = try translator.filter(node)
-    let sql = try translator.finish(
-      "CREATE \(isUnique ? "UNIQUE " : "")INDEX \(SQL(name: name)) ON \(SQL(name: table.name)) (\(terms))\(filter)",
-      at: node)
-    var createTable: DialectSQL?
+    let index: SQL = "INDEX \(SQL(name: name)) ON \(SQL(name: table.name)) (\(terms))"
+    // In SQLite, a unique index is a key of its table, and an empty index only keeps the name.
+    let unique = SQL(sqlite: "CREATE \(index) WHERE 0", postgres: "CREATE UNIQUE \(index)")
+    let sql = try translator.finish(isUnique ? unique : "CREATE \(index)\(filter)", at: node)
+    if isUnique { details[table.name]?.parts.indexKeys.append("UNIQUE (\(terms))") }
+    var changesTable = isUnique
     let long = columns.filter(\.type.hasLength)
     if let known = details[table.name],
       !known.limitedKeys.contains(where: Set(long.map(\.name)).isSubset(of:))
@@ -190,8 +235,12 @@ extension SQLChecker {
       // PostgreSQL cuts a name off after 63 bytes.
       let limit = Self.lengthLimit(
         of: "index \(indexes.count + 1) (\(name.prefix(28)))", long, where: condition)
-      createTable = try translator.finish(Self.create(table, known.parts + [limit]), at: node)
-      details[table.name]?.parts.append(limit)
+      details[table.name]?.parts.checks.append(limit)
+      changesTable = true
+    }
+    var createTable: DialectSQL?
+    if changesTable, let parts = details[table.name]?.parts {
+      createTable = try translator.finish(parts.create(table), at: node)
     }
     indexes.insert(name)
     if isUnique { constraintNames[table.name, default: [:]][table.qualified(columns.map(\.name))] = name }

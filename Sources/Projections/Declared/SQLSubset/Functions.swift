@@ -29,6 +29,10 @@ extension Translator {
   func call(_ node: SyntaxNode) throws(SourceError) -> Value {
     let written = node.builtinName("funcname")
     let name = Self.synonyms[written] ?? written
+    if allowsRandom, let function = RandomFunction(rawValue: name) {
+      try node.allow("funcname", "funcformat")
+      return try use(function.parameter(at: node.token.range.lowerBound), at: node)
+    }
     guard let counts = Self.functions[name] else { throw unknownFunction(name, at: node) }
     let nodes = node.list("args")
     guard node.has("agg_star") ? name == "count" : counts.contains(nodes.count) else {
@@ -116,7 +120,10 @@ extension Translator {
         ? "use date_trunc, extract or to_char, and pass the current time as a parameter"
         : "a replay must give the same rows: use the event's time, :_time, with date_trunc, extract or to_char"
     case "random", "randomblob", "gen_random_uuid", "uuid":
-      hint = "a replay must give the same rows: use a field of the event, or :_id"
+      hint =
+        allowsRandom
+        ? "use random() or gen_random_uuid()"
+        : "a replay must give the same rows: use a field of the event, :_id, or @decide with a guarded topic"
     case "iif", "if": hint = "write case when ... then ... else ... end"
     case "concat", "printf", "format": hint = "text is joined with ||"
     case "user": hint = "user is a key word; a column of that name is written \"user\""
@@ -164,8 +171,8 @@ extension Translator {
     switch name {
     case "sign": return sign
     case "abs" where number.type == .integer && overflowIsNull:
-      return apply(
-        name, Value("nullif(\(number.sql), \(Value(integer: .min).sql))", .integer, isNullable: true))
+      let operand: SQL = isForGuard ? number.sql : "nullif(\(number.sql), \(Value(integer: .min).sql))"
+      return apply(name, Value(operand, .integer, isNullable: true))
     case "abs":
       fallibleCount += 1
       return apply(name, unfoldable(number))

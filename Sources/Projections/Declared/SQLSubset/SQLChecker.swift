@@ -10,8 +10,9 @@ public struct SQLChecker: Sendable {
     /// The unique constraints and indexes, without the primary key.
     var uniqueKeys: [Set<String>] = []
     var columnsWithDefault: Set<String> = []
-    /// The columns and constraints of `CREATE TABLE`.
-    var parts: [SQL] = []
+    var parts = TableParts()
+    /// The guard's form of the checks that an overflow could pass, with the columns that each check reads.
+    var overflowTests: [(sql: DialectSQL, columns: Set<String>)] = []
     /// The keys whose length the table's own definition limits.
     var limitedKeys: [[String]] = []
   }
@@ -54,15 +55,73 @@ public struct SQLChecker: Sendable {
   }
 
   /// Checks an `insert`, `update` or `delete` of a handler. Its effect must not depend on the plan that a database chooses.
-  public func write(_ text: String, parameters: [Relation.Column]) throws(SourceError) -> CheckedStatement {
+  ///
+  /// - Parameter isForGuard: true for the form that runs while a guard decides, in which every overflow is an error.
+  public func write(_ text: String, parameters: [Relation.Column], isForGuard: Bool = false)
+    throws(SourceError) -> CheckedStatement
+  {
     let node = try SyntaxTree(
       text, verbs: ["insert", "update", "delete", "with"], expected: "insert, update or delete"
     ).root
     let translator = Translator(.handler, schema: self, parameters: parameters)
-    let (sql, write) = try translator.write(node)
+    translator.isForGuard = isForGuard
+    var (sql, write) = try translator.write(node)
+    if isForGuard {
+      write.overflowTests = (details[write.table]?.overflowTests ?? []).filter {
+        write.kind == .insert || !$0.columns.isDisjoint(with: write.updatedColumns)
+      }.map(\.sql)
+    }
     return CheckedStatement(
       try translator.finish(sql, at: node), parameters: translator.usedParameters,
       reads: translator.reads.union([write.table]), write: write)
+  }
+
+  /// Checks the `select` of a requirement, which returns one condition.
+  public func requirement(_ text: String, parameters: [Relation.Column]) throws(SourceError)
+    -> CheckedStatement
+  {
+    var statement = try singleRow(
+      text, of: [Relation.Column("the condition", .boolean)], parameters: parameters, allowsRandom: false)
+    statement.isRequirement = true
+    return statement
+  }
+
+  /// Checks the `select` of a decision, which returns the decided values in their order.
+  public func decision(_ text: String, of values: [Relation.Column], parameters: [Relation.Column])
+    throws(SourceError) -> CheckedStatement
+  {
+    try singleRow(text, of: values, parameters: parameters, allowsRandom: true)
+  }
+
+  private func singleRow(
+    _ text: String, of columns: [Relation.Column], parameters: [Relation.Column], allowsRandom: Bool
+  ) throws(SourceError) -> CheckedStatement {
+    let node = try SyntaxTree(text, verbs: ["select", "with", "values", "("], expected: "a select").root
+    let translator = Translator(.handler, schema: self, parameters: parameters)
+    translator.isForGuard = true
+    translator.allowsRandom = allowsRandom
+    let types: [ColumnType?] = columns.map(\.type)
+    let query = try translator.query(node, in: nil, types: types)
+    guard query.columns.count == columns.count else {
+      throw node.error(
+        "the select must return \(columns.map(\.name).joined(separator: ", ")), and no other column")
+    }
+    for (found, expected) in zip(query.columns, columns) {
+      if found.name != expected.name, columns.contains(where: { $0.name == found.name }) {
+        throw node.at(found.name).error(
+          "\(found.name) is selected in the place of \(expected.name)",
+          hint: "select the values in the order of the directive")
+      }
+      _ = try translator.require(found.value, expected.type, as: expected.name, at: node)
+    }
+    guard query.isUnique([]) else {
+      throw node.error(
+        "this select may return more than one row",
+        hint: "use an aggregate or exists, compare the whole key with =, or add order by and limit 1")
+    }
+    return CheckedStatement(
+      try translator.finish(translator.convert(query, to: types, at: node).sql, at: node),
+      parameters: translator.usedParameters, columns: columns, reads: translator.reads)
   }
 
   /// Checks a `create` statement, and adds its object to the schema.
@@ -114,7 +173,7 @@ public struct SQLChecker: Sendable {
 /// The result of a `create` statement.
 public enum SchemaObject: Hashable, Sendable {
   case table(Relation, create: DialectSQL)
-  /// If the index limits the length of its columns, `createTable` replaces the earlier statement for its table.
+  /// If the index is unique or limits the length of its columns, `createTable` replaces the earlier statement for its table.
   case index(name: String, table: String, isUnique: Bool, create: DialectSQL, createTable: DialectSQL?)
   case view(Relation, reads: Set<String>)
 }

@@ -76,7 +76,7 @@ extension Translator {
   }
 
   private func time(_ milliseconds: SQL) -> Value {
-    Value(
+    ranged(
       milliseconds, .timestamptz,
       if: "\(milliseconds) BETWEEN \(ColumnType.times.lowerBound) AND \(ColumnType.times.upperBound - 1)")
   }

@@ -27,6 +27,11 @@ final class Translator {
   /// True where the plan decides for which rows an expression is computed. An error there would reject an event in one run and not
   /// in another.
   var overflowIsNull = false
+  /// True for a statement that runs only while a guard decides. It fails wherever the statement of a replay would continue with NULL
+  /// after an overflow, and otherwise has the same result.
+  var isForGuard = false
+  /// True in a decision, whose result is stored.
+  var allowsRandom = false
   /// The number of operations so far that may overflow.
   var fallibleCount = 0
   /// False once the statement computes something that can fail or take long for some rows.
@@ -55,13 +60,18 @@ final class Translator {
     return try body()
   }
 
+  /// The guard's form of a statement is longer, and must not fail where the form for replays has passed.
+  private var allowance: Int { isForGuard ? 2 : 1 }
+
   func charge(_ amount: Int, at node: SyntaxNode) throws(SourceError) {
     weight += amount
-    guard weight <= Self.weightMaximum else { throw node.error("the statement is too complex") }
+    guard weight <= Self.weightMaximum * allowance else { throw node.error("the statement is too complex") }
   }
 
   func finish(_ sql: SQL, at node: SyntaxNode) throws(SourceError) -> DialectSQL {
-    guard sql.bytes <= Self.generatedBytesMaximum else { throw node.error("the statement is too complex") }
+    guard sql.bytes <= Self.generatedBytesMaximum * allowance else {
+      throw node.error("the statement is too complex")
+    }
     guard sql.text.sqlite.utf8.count(where: { $0 == UInt8(ascii: "(") }) > 5 else { return sql.text }
     // Statements are also run after EXPLAIN, and a view's query after CREATE VIEW.
     let prefix = "EXPLAIN QUERY PLAN " + (purpose == .view ? "CREATE VIEW v (c) AS " : "")
@@ -188,8 +198,12 @@ final class Translator {
       throw node.unknown(
         "there is no parameter \(node.token.excerpt)", ":" + name, among: parameters.map { ":" + $0.name })
     }
-    let number = 1 + (usedParameters.firstIndex { $0.name == name } ?? usedParameters.count)
     parameter.type = type ?? parameter.type
+    return try use(parameter, at: node)
+  }
+
+  func use(_ parameter: Relation.Column, at node: SyntaxNode) throws(SourceError) -> Value {
+    let number = 1 + (usedParameters.firstIndex { $0.name == parameter.name } ?? usedParameters.count)
     if number > usedParameters.count { usedParameters.append(parameter) }
     guard usedParameters[number - 1] == parameter else {
       throw node.error("\(node.token.excerpt) has two types", hint: "write the same cast after each use")

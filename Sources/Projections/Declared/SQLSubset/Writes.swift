@@ -31,6 +31,8 @@ extension Translator {
       let key = table.key.map(SQL.init(name:))
       filter = SQL(sqlite: " WHERE (\(key)) IN (SELECT \(key) FROM \(name)\(filter))", postgres: filter)
     }
+    // Without a condition, SQLite may empty the table at once, and then reports no rows for the guard's digest.
+    if node.kind == "DeleteStmt", filter == "" { filter = SQL(sqlite: " WHERE true", postgres: "") }
     if node.kind == "DeleteStmt" { return ("DELETE FROM \(name)\(filter)", .init(.delete, table.name)) }
     let (sql, columns) = try assignments(node, of: table, isSingle: isSingle, withFilter: false)
     return ("UPDATE \(name) \(sql)\(filter)", .init(.update, table.name, updatedColumns: columns))

@@ -96,13 +96,15 @@ extension DatabaseError: CustomStringConvertible {
 
 /// The reason why the tables do not accept an event.
 public enum Rejection: String, Sendable, CustomStringConvertible {
-  case constraint, overflow
+  case constraint, overflow, requirement, decision
   case tooManyRows = "too_many_rows"
 
   public var description: String {
     switch self {
     case .constraint: "a row violates a primary key, unique, not null or check constraint"
     case .overflow: "a calculated number is out of range"
+    case .requirement: "a requirement is not met"
+    case .decision: "a value cannot be decided"
     case .tooManyRows: "the event changes too many rows"
     }
   }

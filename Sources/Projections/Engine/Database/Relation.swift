@@ -60,6 +60,8 @@ public struct CheckedStatement: Hashable, Sendable {
     public var table: String
     /// The columns that `update` or `on conflict do update` assigns.
     public var updatedColumns: Set<String>
+    /// Expressions to compute for each written row, only because an overflow in them has to fail the statement.
+    public var overflowTests: [DialectSQL] = []
 
     public init(_ kind: Kind, _ table: String, updatedColumns: Set<String> = []) {
       self.kind = kind
@@ -77,6 +79,8 @@ public struct CheckedStatement: Hashable, Sendable {
   public var reads: Set<String>
   /// The write that the statement performs; nil for a query.
   public var write: Write?
+  /// True for a query that rejects its event unless it returns a row whose first value is true.
+  public var isRequirement = false
   /// Additional functions that the statement may call. Only Varve's own statements have any, since users may
   /// not call these functions.
   public var trustedFunctions: Set<String> = []

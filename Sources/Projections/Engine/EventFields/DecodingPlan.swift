@@ -151,14 +151,16 @@ struct DecodingPlan {
 
   private mutating func compile(_ number: Int, for message: EventMessage?) -> Handler {
     let (selector, parameters) = declared[number]
-    let used = selector.signature.fields + selector.builtInFields.filter { parameters.contains($0.name) }
+    let implied = selector.builtInFields + selector.decidedFields.map(\.stored)
+    let used = selector.signature.fields + implied.filter { parameters.contains($0.name) }
     precondition(
       used.count { parameters.contains($0.name) } == parameters.count, "a parameter is unknown or repeated")
-    let repeated = selector.signature.repeatedSteps
+    let repeated = selector.repeatedSteps
     let wildcards = repeated.indices.filter { repeated[$0].isWildcard }
     func depth(of field: Signature.Field) -> Int {
       switch field.path.root {
       case .index(let distance), .name(let distance): wildcards.count - distance
+      case .decided(isRepeated: true): wildcards.count
       default: field.path.steps.count(where: \.isWildcard)
       }
     }
@@ -186,11 +188,13 @@ struct DecodingPlan {
     if fallback == nil, field.path.root == .value, let zero = try? message?.field(field.path, at: 0)?.zero {
       fallback = try? field.type.value(of: zero)
     }
+    var path = field.path.description
+    if case .decided = field.path.root { path = "the decided value \(field.name)" }
     fields.append(
       Field(
         root: field.path.root, steps: add(field.path.steps.dropFirst(field.path.repeatedSteps.count)),
         type: field.type,
-        fallback: fallback.map { constant($0) }, parameter: parameter, path: constant(field.path.description))
+        fallback: fallback.map { constant($0) }, parameter: parameter, path: constant(path))
     )
   }
 

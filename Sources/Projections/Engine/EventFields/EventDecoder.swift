@@ -31,7 +31,13 @@ public struct EventDecoder: ~Copyable {
     /// The node at which paths begin; nil until the value has been parsed.
     var data: JSONIndex.Node?
     var bytesEnd = 0
+    var hasParsedDecided = false
+    /// The number of runs that the current handler has had.
+    var handlerRuns = 0
   }
+
+  /// The offset from which decided values count. Before the topic had its guard, any writer could forge their header.
+  public var decidedFrom: Int64 = 0
 
   private let plan: DecodingPlan
   private let schemas: EventSchemas
@@ -40,6 +46,7 @@ public struct EventDecoder: ~Copyable {
   private var headers: [(name: UnsafeRawBufferPointer, value: RawValue)] = []
   private var value = JSONIndex(of: "the value")
   private var key = JSONIndex(of: "the key")
+  private var decided = JSONIndex(of: "the header \(DecidedField.header)")
   /// The JSON of a protobuf event.
   private var transcoded = ByteBuffer()
   private var formatted = ByteBuffer()
@@ -119,6 +126,7 @@ public struct EventDecoder: ~Copyable {
       for index in route.handlers {
         let handler = plan.handlers[index]
         for depth in 0..<handler.levels.count - 1 { elementCounts[depth] = 0 }
+        current.handlerRuns = 0
         try run(handler, depth: 0, at: current.data ?? JSONIndex.missing, position: 0, into: &runs)
       }
     } catch {
@@ -233,6 +241,7 @@ public struct EventDecoder: ~Copyable {
     if depth == handler.levels.count - 1 {
       runs.runs.append(HandlerRuns.Run(handler: handler.number, firstValue: runs.values.count))
       for index in 0..<handler.parameterCount { runs.values.cells.append(parameters[index]) }
+      current.handlerRuns += 1
       return
     }
     let children = try matches(of: level, depth: depth, at: node)
@@ -280,6 +289,7 @@ public struct EventDecoder: ~Copyable {
         preconditionFailure("a header has a name")
       }
       raw = header(name)
+    case .decided(let isRepeated): raw = try decidedValue(of: field, isRepeated: isRepeated)
     case .type: raw = current.type
     case .topic: raw = RawValue(.bytes, current.topic)
     case .name: raw = RawValue(.bytes, value.name(of: node))
@@ -295,6 +305,29 @@ public struct EventDecoder: ~Copyable {
     case .index: return try convert(Int64(position), to: field)
     }
     return try convert(raw, to: field)
+  }
+
+  private mutating func decidedValue(of field: DecodingPlan.Field, isRepeated: Bool) throws(FieldError)
+    -> RawValue
+  {
+    if !current.hasParsedDecided {
+      let stored = current.offset < decidedFrom ? .missing : header(UnsafeRawBufferPointer("varve_decided"))
+      if stored.isAbsent { decided.load(.missing) } else { try decided.load(json: stored.text) }
+      current.hasParsedDecided = true
+    }
+    var subject: String { String(decoding: field.path, as: UTF8.self) }
+    var node = try decided.follow(field.steps, of: plan.steps, from: JSONIndex.root)
+    if isRepeated && !decided[node].isAbsent {
+      guard decided[node].kind == .array else {
+        throw FieldError(.type, "\(subject) is a single value, but its handler has a wildcard now")
+      }
+      node = try decided.element(current.handlerRuns, of: node)
+    }
+    if decided[node].isAbsent && field.fallback == nil {
+      throw FieldError(
+        .missing, "\(subject) is not in the event; give it a default in @decide, for earlier events")
+    }
+    return decided[node]
   }
 
   /// Versions, histories and erasures go by the bytes of a key, so `7.0` must not mean the same as `7`.

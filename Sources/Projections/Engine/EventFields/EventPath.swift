@@ -7,6 +7,8 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
     case value, key, header, time, type, topic, partition, offset, id
     /// The position or the member name at a wildcard. The innermost wildcard has the distance 0.
     case index(distance: Int), name(distance: Int)
+    /// The values that a guard has decided. No signature can name this root.
+    case decided(isRepeated: Bool)
 
     static let all: [Root] =
       [.value, .key, .header, .time, .type, .topic, .partition, .offset, .id]
@@ -23,6 +25,7 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
       case .partition: "_partition"
       case .offset: "_offset"
       case .id: "_id"
+      case .decided: "_decided"
       case .index(let distance): distance == 0 ? "_index" : "_index_\(distance)"
       case .name(let distance): distance == 0 ? "_name" : "_name_\(distance)"
       }

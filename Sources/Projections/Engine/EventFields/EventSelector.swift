@@ -134,9 +134,13 @@ public struct EventSelector: Sendable, CustomStringConvertible {
   public let events: Events
   /// The topic whose events are selected; nil for all topics of the projection.
   public let topic: TopicName?
-  public let signature: Signature
+  public private(set) var signature: Signature
+  /// The steps to the wildcard for whose matches the handler runs; empty if the handler runs once.
+  private(set) var repeatedSteps: [EventPath.Step] = []
   /// The fields that are available without being in the signature.
   let builtInFields: [Signature.Field]
+  /// The values that the handler reads from `DecidedField.header`.
+  private(set) var decidedFields: [DecidedField] = []
   /// The digests of the user's protobuf types that the handler reads. If these change, the same events may give other rows.
   private let digests: [String]
 
@@ -178,6 +182,7 @@ public struct EventSelector: Sendable, CustomStringConvertible {
         hint: "[*] provides _index, and .* provides _index and _name")
     }
     self.signature = signature
+    repeatedSteps = signature.repeatedSteps
     builtInFields = builtIn.filter { field in !signature.fields.contains { $0.name == field.name } }
     let readsAnyMessage = scope.events == .others && scope.formats.contains(.protobuf(message: nil))
     digests = readsAnyMessage ? schemas.digests : scope.messages.compactMap(\.digest)
@@ -197,6 +202,48 @@ public struct EventSelector: Sendable, CustomStringConvertible {
   /// The parameters that the handler's statements may use.
   public var parameters: [Relation.Column] { signature.columns + builtInFields.map(\.column) }
 
+  /// Returns the selector with which a replay runs the handler as often as the guard has run it.
+  ///
+  /// - Parameter skipped: the names of the fields that only the guard needs.
+  public func replayed(skipping skipped: Set<String>, reading decided: [DecidedField]) -> EventSelector {
+    var selector = self
+    selector.signature.fields.removeAll { skipped.contains($0.name) }
+    selector.decidedFields = decided
+    return selector
+  }
+
+  /// A selector of the same events that takes nothing from them.
+  public var withoutFields: EventSelector {
+    var selector = self
+    selector.signature = Signature()
+    selector.repeatedSteps = []
+    return selector
+  }
+
+  /// True if some event runs the handlers of both selectors, which read the same topic.
+  public func overlaps(_ other: EventSelector) -> Bool {
+    guard case .types(let own) = events, case .types(let others) = other.events else {
+      return events == other.events
+    }
+    return others.contains(where: own.contains)
+  }
+
+  /// True if this selector takes every event that another selector of the same topic takes.
+  public func covers(_ other: EventSelector) -> Bool {
+    guard case .types(let own) = events, case .types(let others) = other.events else {
+      return events == other.events
+    }
+    return others.allSatisfy(own.contains)
+  }
+
+  /// The fields in a canonical form, for fingerprints.
+  public var fieldsDescription: String {
+    var parts = [signature.description]
+    if repeatedSteps != signature.repeatedSteps { parts.append("for \(EventPath(steps: repeatedSteps))") }
+    parts += decidedFields.map { "decided \($0)" }.sorted()
+    return parts.joined(separator: " ")
+  }
+
   /// The selector in a canonical form, for fingerprints.
   public var description: String {
     let names =
@@ -206,7 +253,7 @@ public struct EventSelector: Sendable, CustomStringConvertible {
       case .others: "*"
       }
     let source = topic.map { " from \(Self.quoted($0.text))" } ?? ""
-    return (["\(names)\(source) \(signature)"] + digests).joined(separator: " ")
+    return (["\(names)\(source) \(fieldsDescription)"] + digests).joined(separator: " ")
   }
 
   /// Parses the arguments of `@ignore`.
@@ -276,6 +323,7 @@ private struct FieldScope {
   private func type(of root: EventPath.Root) -> FieldType {
     switch root {
     case .value: formats.contains(.bytes) ? .blob : formats.contains(.text) ? .text : .json
+    case .decided: .json
     case .time: .timestamptz
     case .partition, .offset, .index: .integer
     case .key, .header, .type, .topic, .id, .name: .text

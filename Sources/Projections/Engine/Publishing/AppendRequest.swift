@@ -23,7 +23,9 @@ public struct AppendRequest: Codable, Sendable {
 
   public enum Outcome: Codable, Equatable, Sendable {
     /// The events were appended. Only the events of a guarded topic have versions.
-    case appended(position: String, versions: [Int64], isRepeated: Bool)
+    ///
+    /// `decided` has a JSON object with the decided values of each event, and is nil if no event has such values.
+    case appended(position: String, versions: [Int64], decided: [ByteBuffer]?, isRepeated: Bool)
     case refused(Refusal)
   }
 

@@ -141,7 +141,9 @@ public struct PublishedSchema: Sendable {
   /// The topics of a declared projection, to which clients may append, and the events that its handlers take.
   public var inputs: [EventInput] = []
   public var selectors: [EventSelector] = []
-  /// The offset of a guarded topic from which the callers in its events cannot be forged.
+  /// The values that the handlers of a guarded topic decide.
+  public var decidedFields: [DecidedField] = []
+  /// The offset of a guarded topic from which the callers and the decided values in its events cannot be forged.
   public var callersFrom: Int64 = 0
 
   public init(_ relations: [Relation], queries: [Query] = [], changes: [String: [String]] = [:]) {

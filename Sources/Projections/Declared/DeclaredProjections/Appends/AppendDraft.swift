@@ -1,5 +1,6 @@
 import Core
 import Database
+import Declarations
 import EventFields
 import EventLog
 import Projections
@@ -20,6 +21,8 @@ struct AppendDraft {
   /// The request of each record, and the record's place in that request.
   private(set) var origins: [(request: Int, event: Int)] = []
   private var verdicts: [Verdict] = []
+  /// The headers with decided values, by the index of the record.
+  private var decided: [Int: ByteBuffer] = [:]
   private let input: EventInput
   private let log: EventLog
   /// See `DeclarationHistory.erasedReceipts`.
@@ -41,6 +44,29 @@ struct AppendDraft {
   var requestCount: Int { verdicts.count }
 
   mutating func refuse(_ refusal: AppendRequest.Refusal) { verdicts.append(.settled(.refused(refusal))) }
+
+  /// The space that is left for the decided values of the records that have none yet.
+  func room(in settings: TopicSettings) -> DecisionRoom {
+    let records = records
+    let used = records.reduce(RecordBatchHeader.byteCount) { $0 + $1.draftBytes }
+    return DecisionRoom(
+      inRecord: { settings.recordBytesMaximum - records[$0].draftBytes },
+      inBatch: settings.batchBytesMaximum - used, isShared: origins.first?.request != origins.last?.request)
+  }
+
+  /// - Parameter headers: by the index of the record.
+  mutating func add(decided headers: [Int: ByteBuffer]) {
+    for (index, header) in headers {
+      records[index].headers.append(RecordHeader(key: DecidedField.header, value: header))
+      decided[index] = header
+    }
+  }
+
+  /// Completes a draft that has records.
+  mutating func seal(with digest: BatchDigest) {
+    records[records.count - 1].headers.append(
+      RecordHeader(key: Declaration.digestHeader, value: digest.bytes))
+  }
 
   /// Adds the records of a request, unless the request is a retry or expects other versions.
   ///
@@ -106,13 +132,16 @@ struct AppendDraft {
         ? .accepted(end: end, versions: earlier.versions, isRepeated: true) : reuse
     }
     guard let stored = try await EngineTables.storedReply(ByteBuffer(receipt.id), tables) else { return nil }
-    guard let earlier = Receipt(parsing: stored.reply), earlier.content == receipt.content else {
+    guard let (earlier, decided) = Receipt.parse(stored: stored.reply), earlier.content == receipt.content
+    else {
       return reuse
     }
     // The topic may have grown since, which moves keys to other partitions.
     let position = ConsistencyToken(
       PartitionID(partition.topic, stored.partition), next: LogOffset(stored.nextOffset))
-    return .settled(.appended(position: position.text(in: log), versions: earlier.versions, isRepeated: true))
+    return .settled(
+      .appended(
+        position: position.text(in: log), versions: earlier.versions, decided: decided, isRepeated: true))
   }
 
   /// - Parameter first: the offset that the first record has got.
@@ -123,8 +152,16 @@ struct AppendDraft {
       case .accepted(let end, let versions, let isRepeated):
         .appended(
           position: ConsistencyToken(partition, next: first.advanced(by: end)).text(in: log),
-          versions: versions, isRepeated: isRepeated)
+          versions: versions, decided: decided.decided(of: end - versions.count..<end), isRepeated: isRepeated
+        )
       }
     }
+  }
+}
+
+extension Record {
+  /// An upper bound of the encoded size, including a digest and the name of the header with decided values.
+  fileprivate var draftBytes: Int {
+    headers.reduce(contentBytes + 80) { $0 + 4 + $1.key.utf8.count + ($1.value?.count ?? 0) }
   }
 }

@@ -3,6 +3,7 @@ import Database
 import Declarations
 import EventFields
 import EventLog
+import Observability
 import Projections
 import Publishing
 import Runtime
@@ -19,6 +20,7 @@ final class Appender: @unchecked Sendable {
 
   private let projection: DeclaredProjection
   private let applier: TablesApplier
+  private let counts: ProjectionCounts
   /// The end of all earlier rounds; nil until this node serves its first one.
   private var end: Positions?
 
@@ -27,6 +29,7 @@ final class Appender: @unchecked Sendable {
   init(of projection: DeclaredProjection, _ applier: TablesApplier) {
     self.projection = projection
     self.applier = applier
+    self.counts = projection.context.engine.metrics.counts(of: projection.name)
     applier.appends = projection.appends
   }
 
@@ -65,7 +68,14 @@ final class Appender: @unchecked Sendable {
       erased: projection.context.history.withLock { $0.erasedReceipts }, in: log)
     // Events that are in the log count, even if the tables fail afterwards and have to apply them again.
     var outcomes: [AppendRequest.Outcome]?
-    defer { if let outcomes { respond(to: requests) { .success(outcomes[$0]) } } }
+    defer {
+      if let outcomes {
+        for outcome in outcomes where input.isGuarded {
+          if case .refused = outcome { counts.refused.increment() } else { counts.accepted.increment() }
+        }
+        respond(to: requests) { .success(outcomes[$0]) }
+      }
+    }
     do {
       if input.isGuarded {
         try await applier.commit(requests, empty) { outcomes = try await append($0, at: $1) }

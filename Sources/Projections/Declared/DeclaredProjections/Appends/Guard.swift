@@ -8,8 +8,8 @@ import Runtime
 
 /// Decides one round of requests for a guarded topic, as if they had come one after another.
 ///
-/// The records pass through the same decoder and handlers as in a replay, at the offsets and with the times that they will have in the
-/// log. Many requests run together. When the tables refuse one, the run is undone and repeated without that request.
+/// The records pass through the handlers with their requirements and decisions, at the offsets and with the times that they will have in
+/// the log. Many requests run together. When the tables refuse one, the run is undone and repeated without that request.
 final class Guard {
   /// The transaction has to be rolled back, and `decide` has to be called again.
   struct Repetition: Error {}
@@ -17,6 +17,7 @@ final class Guard {
   private let requests: [PendingAppend]
   private let empty: AppendDraft
   private let first: Int64
+  private let settings: TopicSettings
   private let declaration: Declaration
   private let decoder: HandlerDecoder
   private let runner: HandlerRunner
@@ -24,12 +25,13 @@ final class Guard {
 
   /// - Parameter first: the offset that the first record will have.
   init(
-    _ requests: [PendingAppend], _ empty: AppendDraft, from first: Int64, _ declaration: Declaration,
-    _ decoder: HandlerDecoder, _ runner: HandlerRunner
+    _ requests: [PendingAppend], _ empty: AppendDraft, from first: Int64, within settings: TopicSettings,
+    _ declaration: Declaration, _ decoder: HandlerDecoder, _ runner: HandlerRunner
   ) {
     self.requests = requests
     self.empty = empty
     self.first = first
+    self.settings = settings
     self.declaration = declaration
     self.decoder = decoder
     self.runner = runner
@@ -54,7 +56,7 @@ final class Guard {
               try await tried.draft.add(requests[index], reading: tables.reader)
             }
           }
-          if let refused = try await run(tried.draft, &tried.events, in: tables) {
+          if let refused = try await run(&tried, in: tables) {
             window = refused - start + 1
           } else {
             accepted = tried
@@ -87,24 +89,30 @@ final class Guard {
   }
 
   /// Decodes and applies the new records of a draft. If a request is refused, none of them has an effect, and its index is returned.
-  private func run(_ draft: AppendDraft, _ events: inout DecodedEvents, in tables: Tables)
+  private func run(_ tried: inout (draft: AppendDraft, events: DecodedEvents), in tables: Tables)
     async throws(DatabaseError) -> Int?
   {
-    let new = events.events.count..<draft.records.count
+    let draft = tried.draft
+    let new = tried.events.events.count..<draft.records.count
     if new.isEmpty { return nil }
-    if let refused = try decode(new, of: draft, into: &events) { return refused }
-    let events = events
+    if let refused = try decode(new, of: draft, into: &tried.events) { return refused }
+    let events = tried.events
+    let room = declaration.schema.decidedFields.isEmpty ? DecisionRoom() : draft.room(in: settings)
     func apply() async throws(DatabaseError) {
-      try await runner.run(events, new, in: tables) { draft.origins[$0].event == 0 }
+      try await runner.decide(events, new, within: room, in: tables) { draft.origins[$0].event == 0 }
     }
+    var refused: Int?
     // Most rounds have no refusal, and need not pay for a savepoint.
     if refusals.isEmpty {
       try await apply()
-      return nil
+    } else {
+      try await runner.writer.attempt(apply) { error throws(DatabaseError) in
+        refused = try refuse(after: error, in: draft)
+      }
     }
-    var refused: Int?
-    try await runner.writer.attempt(apply) { error throws(DatabaseError) in
-      refused = try refuse(after: error, in: draft)
+    if refused == nil && !runner.decider.headers.isEmpty {
+      tried.draft.add(decided: runner.decider.headers)
+      tried.events.decided.merge(runner.decider.headers) { $1 }
     }
     return refused
   }
@@ -135,12 +143,7 @@ final class Guard {
             "the event depends on its caller, so it needs a token with the grant \(declaration.name)=append")
           : refuse(index, in: draft, .rejected, cause)
       }
-      if events.events[index].isUnknown {
-        let type = events.types[events.events[index].type]
-        return refuse(
-          index, in: draft, .rejected,
-          "no handler takes \(type.isEmpty ? "events without a type" : "the type \(Quoting.quoted(type))")")
-      }
+      if let cause = events.missingHandler(of: index) { return refuse(index, in: draft, .rejected, cause) }
     }
     return nil
   }
@@ -152,11 +155,8 @@ final class Guard {
     default: throw error
     }
     guard let index = runner.failedEvent, draft.origins.indices.contains(index) else { throw error }
-    guard error == .rejected(.constraint), let (table, stored) = runner.writer.failedConstraint else {
-      return refuse(index, in: draft, .rejected, "\(error)")
-    }
-    let name = declaration.constraintNames[table]?[stored] ?? stored
-    return refuse(index, in: draft, .rejected, "the event violates the constraint \(name)", constraint: name)
+    let refusal = runner.decider.refusal(after: error)
+    return refuse(index, in: draft, refusal.code, refusal.message, constraint: refusal.constraint)
   }
 
   private func refuse(
@@ -167,5 +167,14 @@ final class Guard {
     precondition(refusals[request] == nil, "each repetition has one request less")
     refusals[request] = .init(code, message, event: event, constraint: constraint)
     return request
+  }
+}
+
+extension DecodedEvents {
+  /// The reason for refusing an event of an unknown type; nil if the type is known.
+  func missingHandler(of index: Int) -> String? {
+    guard events[index].isUnknown else { return nil }
+    let type = types[events[index].type]
+    return "no handler takes \(type.isEmpty ? "events without a type" : "the type \(Quoting.quoted(type))")"
   }
 }

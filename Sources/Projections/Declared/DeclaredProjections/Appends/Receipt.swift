@@ -46,6 +46,22 @@ package struct Receipt: Equatable, Sendable {
     ByteBuffer(([id, content] + versions.map { String($0) }).joined(separator: " "))
   }
 
+  /// Returns the receipt as the tables store it: with a further line for each event, if any event has decided values.
+  func stored(withDecided decided: [ByteBuffer]?) -> ByteBuffer {
+    var stored = bytes
+    for values in decided ?? [] {
+      stored.append(UInt8(ascii: "\n"))
+      stored.append(values)
+    }
+    return stored
+  }
+
+  package static func parse(stored: ByteBuffer) -> (receipt: Receipt, decided: [ByteBuffer]?)? {
+    let lines = stored.withReadableBytes { $0.split(separator: UInt8(ascii: "\n")).map { ByteBuffer($0) } }
+    guard let receipt = lines.first.flatMap({ Receipt(parsing: $0) }) else { return nil }
+    return (receipt, lines.count > 1 ? Array(lines.dropFirst()) : nil)
+  }
+
   private static func digest(_ parts: [ByteBuffer?]) -> String {
     var bytes = ByteBuffer(capacity: 256)
     for part in parts {
@@ -53,6 +69,14 @@ package struct Receipt: Equatable, Sendable {
       if let part { bytes.append(part.readable) }
     }
     return String(Substring(SHA256.hash(bytes).description.utf8.prefix(digestLength)))
+  }
+}
+
+extension [Int: ByteBuffer] {
+  /// The decided values of a request's events, given their headers; nil if no event has decided values.
+  func decided(of events: Range<Int>) -> [ByteBuffer]? {
+    guard !isEmpty, events.contains(where: { self[$0] != nil }) else { return nil }
+    return events.map { self[$0] ?? ByteBuffer("{}") }
   }
 }
 
@@ -70,7 +94,9 @@ extension DecodedEvents {
         let position = EventPosition(
           partition: partitions[events[index].partition].index, offset: events[index].offset,
           time: min(time, now))
-        try EngineTables.write(.reply(receipt.bytes, to: ByteBuffer(receipt.id), position), tables.writer)
+        let reply = receipt.stored(
+          withDecided: decided.decided(of: index + 1 - receipt.versions.count..<index + 1))
+        try EngineTables.write(.reply(reply, to: ByteBuffer(receipt.id), position), tables.writer)
         last = position
       }
       if tables.writer.isFull { try await tables.flushIfFull() }

@@ -24,19 +24,22 @@ public final class EventWriter {
     let observed: Relation?
     /// The indexes of the observed table's key columns in its rows.
     let key: [Int]
+    let hasher: RowHasher
 
     init(_ statement: CheckedStatement, observing relations: [Relation]) {
       var checked = statement
       let observed = relations.first { $0.name == statement.write?.table }
-      if let observed {
-        let columns = observed.columns.map { DynamicSQL.quoted($0.name) }
-        checked.sql.postgres += " RETURNING " + columns.joined(separator: ", ")
-        // SQLite 3.40 confuses the types of columns, both in the old rows of its hook and in RETURNING, which can turn an integer
-        // into an inexact real. A unary plus prevents the conversion.
-        if checked.write?.kind == .delete {
-          checked.sql.sqlite += " RETURNING +" + columns.joined(separator: ", +")
-        }
+      let columns = observed?.columns.map { DynamicSQL.quoted($0.name) } ?? []
+      let tests = statement.write?.overflowTests ?? []
+      func returning(_ values: [String]) -> String {
+        values.isEmpty ? "" : " RETURNING " + values.joined(separator: ", ")
       }
+      checked.sql.postgres += returning(columns + tests.map(\.postgres))
+      // SQLite 3.40 confuses the types of columns, both in the old rows of its hook and in RETURNING, which can turn an integer
+      // into an inexact real. A unary plus prevents the conversion.
+      checked.sql.sqlite += returning(
+        statement.write?.kind == .delete ? columns.map { "+" + $0 } : tests.map(\.sqlite))
+      hasher = RowHasher(table: statement.write?.table ?? "")
       self.checked = checked
       self.observed = observed
       postgres = .checked(StatementText(checked.sql.postgres))
@@ -45,7 +48,10 @@ public final class EventWriter {
   }
 
   /// The counters that are restored after a rollback.
-  private struct Totals { var changes = 0, changeBytes = 0, changedRows = 0, unmatchedUpdates = 0 }
+  private struct Totals {
+    var changes = 0, changeBytes = 0, changedRows = 0, unmatchedUpdates = 0
+    var rowHashes: UInt64 = 0
+  }
 
   /// The number of changed rows between two size checks in PostgreSQL, where measuring the tables takes
   /// longer than a small transaction.
@@ -59,6 +65,10 @@ public final class EventWriter {
   public private(set) var changedRows = 0
   /// The number of updates that have found no row.
   public private(set) var unmatchedUpdates = 0
+  /// The wrapping sum of the hashes of the changed rows, while `hashesRows` is set. Only SQLite computes it.
+  public private(set) var rowHashes: UInt64 = 0
+  /// Set it before the first `write`.
+  public var hashesRows = false
   /// The event whose statement failed; nil if the failure does not belong to a statement.
   public private(set) var failedEvent: Int?
   public private(set) var failedStatement: Int?
@@ -84,6 +94,8 @@ public final class EventWriter {
   private var firstChange = 0
   /// An error of collecting a row, which is thrown when its statement has ended.
   private var rowFailure: DatabaseError?
+  /// The row that the last query has returned.
+  private var selected: [SQLValue]?
   private var rowsSinceSizeCheck = EventWriter.rowsPerSizeCheck
 
   /// - Parameter relations: the tables whose changes are collected.
@@ -129,13 +141,27 @@ public final class EventWriter {
       try parameters.check()
       defer { statement.reset() }
       while try fence.step(statement) {
-        collect { () throws(DatabaseError) in try SQLiteRow(statement).values() }
+        // The hook collects the rows of inserts and updates.
+        guard statements[index].checked.write?.kind ?? .delete == .delete else { continue }
+        receiveRow { () throws(DatabaseError) in try SQLiteRow(statement).values() }
       }
       try end(rows: Int(sqlite3_changes64(statement.handle.pointer)))
     } catch {
       throw fail(error)
     }
   }
+
+  /// Runs a query of at most one row, and waits for that row.
+  public func select(_ index: Int, binding: (inout StatementParameters) -> Void) async throws(DatabaseError)
+    -> [SQLValue]?
+  {
+    try run(index, binding: binding)
+    try await postgres?.drain()
+    return selected.take()
+  }
+
+  /// Returns the error that rejects the event of the last `select`, for a caller that cannot use its row.
+  public func rejectSelected() -> DatabaseError { fail(.rejected(.decision)) }
 
   // MARK: Rejected events
 
@@ -179,7 +205,7 @@ public final class EventWriter {
   private var totals: Totals {
     Totals(
       changes: changes.count, changeBytes: changeBytes, changedRows: changedRows,
-      unmatchedUpdates: unmatchedUpdates)
+      unmatchedUpdates: unmatchedUpdates, rowHashes: rowHashes)
   }
 
   private func restore(_ totals: Totals) {
@@ -187,8 +213,10 @@ public final class EventWriter {
     changeBytes = totals.changeBytes
     changedRows = totals.changedRows
     unmatchedUpdates = totals.unmatchedUpdates
+    rowHashes = totals.rowHashes
     beforeEvent = totals
     rowsOfEvent = 0
+    selected = nil
     firstChange = changes.count
     failedEvent = nil
     failedStatement = nil
@@ -211,6 +239,12 @@ public final class EventWriter {
     current = (event, statement)
   }
 
+  private func receiveRow(_ values: () throws(DatabaseError) -> [SQLValue]) {
+    guard statements[current.statement].checked.write == nil else { return collect(values) }
+    do { selected = try values() } catch { rowFailure = error }
+    selected?.normalizeReals(of: statements[current.statement].checked.columns)
+  }
+
   private func collect(_ values: () throws(DatabaseError) -> [SQLValue]) {
     guard rowFailure == nil, !hasDroppedChanges, let table = statements[current.statement].observed else {
       return
@@ -220,6 +254,8 @@ public final class EventWriter {
       rowFailure = error
       return
     }
+    // The results of the overflow tests follow the columns.
+    row.removeLast(max(0, row.count - table.columns.count))
     row.normalizeReals(of: table.columns)
     changeBytes += row.memoryBytes
     if changeBytes > limits.changeBytesMaximum {
@@ -232,7 +268,14 @@ public final class EventWriter {
     changes.append((current.event, RowChange(table: table.name, row: row, isDeletion: isDeletion)))
   }
 
+  private func endQuery() throws(DatabaseError) {
+    if let rowFailure { throw rowFailure }
+    guard statements[current.statement].checked.isRequirement else { return }
+    guard selected.take()?.first == .integer(1) else { throw .rejected(.requirement) }
+  }
+
   private func end(rows: Int) throws(DatabaseError) {
+    if statements[current.statement].checked.write == nil { return try endQuery() }
     rowsOfEvent += rows
     changedRows += rows
     if rowsOfEvent > limits.rowsPerEventMaximum { throw .rejected(.tooManyRows) }
@@ -254,6 +297,7 @@ public final class EventWriter {
 
   private func fail(_ error: DatabaseError, constraint: String? = nil) -> DatabaseError {
     failedConstraint = nil
+    failureDetail = nil
     failedEvent = current.event
     failedStatement = current.statement
     if error.isOutOfSpace, sqlite?.isDiskFull == false {
@@ -292,12 +336,13 @@ public final class EventWriter {
       sqlite = nil
       fence = nil
     }
-    if statements.contains(where: { $0.observed != nil }) {
+    if hashesRows || statements.contains(where: { $0.observed != nil }) {
       sqlite3_preupdate_hook(
         database,
         { writer, database, operation, _, _, _, _ in
-          guard let writer, operation != SQLITE_DELETE else { return }
-          Unmanaged<EventWriter>.fromOpaque(writer).takeUnretainedValue().collectNewRow(of: database)
+          guard let writer else { return }
+          Unmanaged<EventWriter>.fromOpaque(writer).takeUnretainedValue()
+            .observeRow(of: database, isDeletion: operation == SQLITE_DELETE)
         }, Unmanaged.passUnretained(self).toOpaque())
     }
     try await body()
@@ -312,8 +357,14 @@ public final class EventWriter {
     return statement
   }
 
-  private func collectNewRow(of database: OpaquePointer?) {
+  private func observeRow(of database: OpaquePointer?, isDeletion: Bool) {
     guard let fence, fence.isStepping else { return }
+    if hashesRows {
+      var hasher = statements[current.statement].hasher
+      if !hasher.addRow(of: database, isDeletion: isDeletion) { rowFailure = fence.memoryFailure }
+      rowHashes &+= hasher.value
+    }
+    if isDeletion { return }
     collect { () throws(DatabaseError) in
       try (0..<sqlite3_preupdate_count(database)).map { column throws(DatabaseError) in
         var value: OpaquePointer?
@@ -367,7 +418,7 @@ public final class EventWriter {
     guard let first = pending.first else { return }
     begin(first.statement, of: first.event)
     for row in 0..<PQntuples(result) {
-      collect { () throws(DatabaseError) in
+      receiveRow { () throws(DatabaseError) in
         try PostgresRow.values(result, row: row, sql: statements[first.statement].postgres.text).values
       }
     }

@@ -232,7 +232,7 @@ enum SQLiteFunctions {
 
   /// Returns the bytes of a value; nil for NULL, or if SQLite is out of memory, which also fails the
   /// statement.
-  fileprivate static func bytes(of value: OpaquePointer?) -> UnsafeRawBufferPointer? {
+  static func bytes(of value: OpaquePointer?) -> UnsafeRawBufferPointer? {
     if sqlite3_value_type(value) == SQLITE_NULL { return nil }
     let start = sqlite3_value_blob(value)
     let count = Int(sqlite3_value_bytes(value))

@@ -237,8 +237,8 @@ package final class ProjectionMetrics: Sendable {
 package struct ProjectionCounts: Sendable {
   let commandSeconds: Histogram
   let batchCommands: Histogram
-  let accepted: Counter
-  let refused: Counter
+  package let accepted: Counter
+  package let refused: Counter
   package let events: Counter
   package let failures: Counter
 }
