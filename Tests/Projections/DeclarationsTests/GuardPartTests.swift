@@ -24,6 +24,8 @@ private let numbered = """
     ("-- @query q\nselect 1;\n-- @decide (n integer)\nselect 1;", "@decide belongs to a handler"),
     ("-- @on A\n-- @require\nselect true;", "expected the name of the requirement"),
     ("-- @on A\n-- @require a-b\nselect true;", "the name of a requirement consists of"),
+    ("-- @on A (_decided.n integer optional)\ndelete from orders;", "a replay would differ"),
+    ("-- @on A (_header.varve_digest optional)\ndelete from orders;", "a replay would differ"),
     ("-- @on A\n-- @require r", "@require has no select below it"),
     ("-- @on A\n-- @require r\ndelete from orders;", "expected a select"),
     ("-- @on A\n-- @require r\nselect 1;", "the condition must be boolean, not integer"),
@@ -57,7 +59,7 @@ private let numbered = """
   @Test func onlyAGuardHasThemAndOnlyAGuardWritesItsHeaders() {
     #expect(
       errors { try declare(shop + "-- @require r\nselect true;") }.first?.contains("only a guard") == true)
-    for header in [DecidedField.header, Declaration.digestHeader] {
+    for header in [DecidedField.header, EventInput.digestHeader] {
       let text = head.replacing("guarded", with: "typed by header \(header) guarded") + numbered
       #expect(errors { try declare(text) }.first?.contains("only the guard writes the header") == true)
     }

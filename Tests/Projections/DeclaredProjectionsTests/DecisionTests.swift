@@ -12,12 +12,15 @@ import Testing
 @testable import DeclaredProjections
 
 private func postgresIfTested() throws -> PostgresSettings? {
-  TestLength.hasPeers ? try PostgresSettings(try PostgresServer.shared.get().address(database: "postgres")) : nil
+  TestLength.hasPeers
+    ? try PostgresSettings(try PostgresServer.shared.get().address(database: "postgres")) : nil
 }
 
 /// Runs the tests of a declaration on both stores, with the replay of the accepted events, and returns their failures.
-private func failures(of tests: String, _ text: String) async throws -> [String] {
-  let declaration = try Declaration(name: "p", text: "-- @from t guarded\n" + text)
+private func failures(of tests: String, _ text: String, from input: String = "t guarded") async throws
+  -> [String]
+{
+  let declaration = try Declaration(name: "p", text: "-- @from \(input)\n" + text)
   let file = try TestFile("-- @test t\n" + tests, of: declaration)
   let postgres = try postgresIfTested()
   return try await withLoops { loops in
@@ -195,7 +198,7 @@ private func failures(of tests: String, _ text: String) async throws -> [String]
       ("n numeric(4,1)", #"{"n":[7,8]}"#, 0, "70 80"),
       ("n integer default 5", nil, 0, "5 5"),
       ("n integer default 5", #"{"n":[7,8]}"#, 1, "5 5"),
-      ("n integer", #"{"n":[7,8]}"#, 1, "give it a default in @decide"),
+      ("n integer", #"{"n":[7,8]}"#, 1, "give it a default"),
       ("n integer", #"{"n":[7]}"#, 0, "the decided value n is not in the event"),
       ("n integer", #"{"n":7}"#, 0, "its handler has a wildcard now"),
       ("n integer", #"{"n":[7.5,8]}"#, 0, "the decided value n is not an integer"),
@@ -232,6 +235,24 @@ private func failures(of tests: String, _ text: String) async throws -> [String]
       }
     }
     #expect(found.contains(expected), "\(found)")
+  }
+
+  @Test func anotherProjectionReadsDecidedValues() async throws {
+    let text = """
+      create table t (number integer, place integer, price integer, prices json, primary key (number, place));
+      -- @on * (lines[*].q integer, _decided.number integer, _decided.price integer, _decided.price json as prices)
+      insert into t values (:number, :_index, :price, :prices);
+      """
+    let tests = """
+      -- @given header varve_decided '{"number": 9, "price": [3, 4]}' {"lines": [{"q": 1}, {"q": 1}]}
+      -- @given {"lines": [{"q": 1}]}
+      -- @rejects the decided value number is not in the event
+      select * from t;
+      -- number | place | price | prices
+      -- 9      | 0     | 3     | [3,4]
+      -- 9      | 1     | 4     | [3,4]
+      """
+    #expect(try await failures(of: tests, text, from: "t") == [])
   }
 
   @Test func theLimitsOfATopicBoundDecidedValues() {

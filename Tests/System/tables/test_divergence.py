@@ -8,7 +8,7 @@ from .bank import Bank, event
 from .http_client import ports
 
 NOTES = """-- @from {name} typed by field type guarded
-create table notes (id text primary key, note text not null, cents integer not null);
+create table notes (id text primary key, note text not null, cents integer not null check (cents >= 0));
 -- @on Opened (cents integer)
 insert into notes values (:_key, 'right', :cents);
 -- @on Received (cents integer)
@@ -20,7 +20,7 @@ def test_the_node_whose_tables_differ_rebuilds_them(folder):
     settings = {"access.tokens": principals(admin={"right": "manage"})}
     with Cluster(folder, settings=lambda node: settings | ports(node.host)).start() as cluster:
         leader, (odd, other) = cluster.leader(), cluster.followers()
-        banks = {name: Bank(leader, name, NOTES) for name in ("following", "leading")}
+        banks = {name: Bank(leader, name, NOTES) for name in ("following", "rejecting", "leading")}
 
         def row(name, node):
             return wait("a row", lambda: banks[name].get("tables/notes/a", node=node)["row"], ignoring=AssertionError)
@@ -31,7 +31,7 @@ def test_the_node_whose_tables_differ_rebuilds_them(folder):
         odd.stop()
         for name in banks:
             path = max((odd.data / "projections" / name).glob("*-v*.sqlite"))
-            change_with_checksums(path, "update notes set note = 'wrong'")
+            change_with_checksums(path, "update notes set " + ("cents = 0" if name == "rejecting" else "note = 'wrong'"))
         odd.start()
         cluster.settle()
         assert row("following", odd)["note"] == "wrong"
@@ -39,6 +39,8 @@ def test_the_node_whose_tables_differ_rebuilds_them(folder):
 
         banks["following"].append(event("a", "Received", 1))
         wait("the follower's repair", lambda: row("following", odd) == right)
+        banks["rejecting"].append(event("a", "Received", -1), event("a", "Received", 2))
+        wait("the rebuild before a stop", lambda: row("rejecting", odd) == right)
         assert not any(node.lines("rebuilding damaged read model") for node in (leader, other))
 
         leader.run("cluster", "transfer", odd.name)

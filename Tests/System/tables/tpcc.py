@@ -105,7 +105,7 @@ class TPCCClient(Bank):
         return [tuple(row.values()) for row in self.get("sql", {"_limit": 10_000}, body={"sql": text}, **options)["rows"]]
 
     def check(self, **options):
-        """Checks the conditions, and that the tables have exactly the acknowledged orders and payments of the remaining customers."""
+        """Checks the conditions, and that the tables have the acknowledged orders and payments of the remaining customers."""
         for number, query in VIOLATIONS.items():
             assert self.sql(query, **options) == [], f"condition {number}"
         orders = self.sql(

@@ -65,8 +65,6 @@ public struct Declaration: Sendable {
     public var deadLetters: TopicName?
   }
 
-  /// The header in which a guard records the digest of the rows that a batch has changed.
-  public static let digestHeader = "varve_digest"
   public static let bytesMaximum = 256 << 10
   static let inputsMaximum = 64
   static let tablesMaximum = 64

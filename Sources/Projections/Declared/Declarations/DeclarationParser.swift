@@ -139,11 +139,6 @@ struct DeclarationParser {
             "a guarded topic must be the only topic of its projection",
             hint: "join it with other topics in a second projection")
         }
-        if input.isGuarded, let header = input.typeHeader,
-          [DecidedField.header, Declaration.digestHeader].contains(header)
-        {
-          throw directive.error("only the guard writes the header \(header), so it cannot have the type")
-        }
         declaration.inputs.append(input)
       } catch {
         errors.append(error)

@@ -181,7 +181,7 @@ final class HandlerDecoder {
           } else {
             output.keys.append(nil)
           }
-          if let digest = record.header(Declaration.digestHeader).flatMap(BatchDigest.init(parsing:)) {
+          if let digest = record.header(EventInput.digestHeader).flatMap(BatchDigest.init(parsing:)) {
             output.digests.append((output.events.count, digest))
           }
         }

@@ -72,7 +72,7 @@ public struct DecidedField: Hashable, Sendable, CustomStringConvertible {
   /// The field with which a replay reads the value from the header.
   var stored: Signature.Field {
     var stored = field
-    stored.path.root = .decided(isRepeated: isRepeated)
+    stored.path.root = .decided(isRepeated ? .list : .single)
     return stored
   }
 }

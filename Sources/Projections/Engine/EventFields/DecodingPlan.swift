@@ -160,7 +160,7 @@ struct DecodingPlan {
     func depth(of field: Signature.Field) -> Int {
       switch field.path.root {
       case .index(let distance), .name(let distance): wildcards.count - distance
-      case .decided(isRepeated: true): wildcards.count
+      case .decided(.list), .decided(.unknown): wildcards.count
       default: field.path.steps.count(where: \.isWildcard)
       }
     }
@@ -168,7 +168,11 @@ struct DecodingPlan {
     for index in 0...wildcards.count {
       let own = used.filter { depth(of: $0) == index }
       var level = Level(fields: fields.count..<fields.count + own.count)
-      for field in own { add(field, as: parameters.firstIndex(of: field.name), of: message) }
+      for var field in own {
+        // Without a wildcard, no element of a list belongs to the run.
+        if field.path.root == .decided(.unknown) && wildcards.isEmpty { field.path.root = .decided(.single) }
+        add(field, as: parameters.firstIndex(of: field.name), of: message)
+      }
       if index < wildcards.count {
         let end = wildcards[index]
         level.steps = add(repeated[(index == 0 ? 0 : wildcards[index - 1] + 1)..<end])
@@ -189,7 +193,7 @@ struct DecodingPlan {
       fallback = try? field.type.value(of: zero)
     }
     var path = field.path.description
-    if case .decided = field.path.root { path = "the decided value \(field.name)" }
+    if case .decided = field.path.root { path = "the decided value \(field.path.defaultName)" }
     fields.append(
       Field(
         root: field.path.root, steps: add(field.path.steps.dropFirst(field.path.repeatedSteps.count)),

@@ -289,7 +289,7 @@ public struct EventDecoder: ~Copyable {
         preconditionFailure("a header has a name")
       }
       raw = header(name)
-    case .decided(let isRepeated): raw = try decidedValue(of: field, isRepeated: isRepeated)
+    case .decided(let shape): raw = try decidedValue(of: field, shape)
     case .type: raw = current.type
     case .topic: raw = RawValue(.bytes, current.topic)
     case .name: raw = RawValue(.bytes, value.name(of: node))
@@ -307,7 +307,8 @@ public struct EventDecoder: ~Copyable {
     return try convert(raw, to: field)
   }
 
-  private mutating func decidedValue(of field: DecodingPlan.Field, isRepeated: Bool) throws(FieldError)
+  private mutating func decidedValue(of field: DecodingPlan.Field, _ shape: EventPath.DecidedShape)
+    throws(FieldError)
     -> RawValue
   {
     if !current.hasParsedDecided {
@@ -317,7 +318,8 @@ public struct EventDecoder: ~Copyable {
     }
     var subject: String { String(decoding: field.path, as: UTF8.self) }
     var node = try decided.follow(field.steps, of: plan.steps, from: JSONIndex.root)
-    if isRepeated && !decided[node].isAbsent {
+    let isList = shape == .list || shape == .unknown && decided[node].kind == .array && field.type != .json
+    if isList && !decided[node].isAbsent {
       guard decided[node].kind == .array else {
         throw FieldError(.type, "\(subject) is a single value, but its handler has a wildcard now")
       }
@@ -325,7 +327,7 @@ public struct EventDecoder: ~Copyable {
     }
     if decided[node].isAbsent && field.fallback == nil {
       throw FieldError(
-        .missing, "\(subject) is not in the event; give it a default in @decide, for earlier events")
+        .missing, "\(subject) is not in the event; give it a default for events from before the decision")
     }
     return decided[node]
   }

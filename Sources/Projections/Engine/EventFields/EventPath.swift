@@ -7,11 +7,11 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
     case value, key, header, time, type, topic, partition, offset, id
     /// The position or the member name at a wildcard. The innermost wildcard has the distance 0.
     case index(distance: Int), name(distance: Int)
-    /// The values that a guard has decided. No signature can name this root.
-    case decided(isRepeated: Bool)
+    /// The values that a guard has decided.
+    case decided(DecidedShape)
 
     static let all: [Root] =
-      [.value, .key, .header, .time, .type, .topic, .partition, .offset, .id]
+      [.value, .key, .header, .time, .type, .topic, .partition, .offset, .id, .decided(.unknown)]
       + (0..<EventPath.wildcardsMaximum).flatMap { [Root.index(distance: $0), .name(distance: $0)] }
 
     var text: String {
@@ -30,6 +30,15 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
       case .name(let distance): distance == 0 ? "_name" : "_name_\(distance)"
       }
     }
+  }
+
+  /// The form in which a decided value is stored.
+  enum DecidedShape {
+    case single
+    /// A list with a value for each run of the handler.
+    case list
+    /// Another projection has decided the value. It counts as `list` if it is an array, unless the field takes JSON.
+    case unknown
   }
 
   package enum Step: Hashable {
@@ -53,6 +62,12 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
 
   /// The steps up to and including the last wildcard.
   var repeatedSteps: [Step] { steps.lastIndex { $0.isWildcard }.map { Array(steps[...$0]) } ?? [] }
+
+  /// True if the field is in a header that a guard adds only after its handlers have run.
+  var isSetByGuard: Bool {
+    if case .decided = root { return true }
+    return root == .header && memberNames.contains(where: EventInput.resultHeaders.contains)
+  }
 
   var memberNames: [String] { steps.compactMap { if case .member(let name) = $0 { name } else { nil } } }
 
@@ -93,6 +108,10 @@ extension DirectiveScanner {
       guard path.steps.count == 1, path.memberNames.count == 1 else {
         throw SourceError(
           at: start, "expected the name of one header", hint: #"write _header.tenant or _header."trace.id""#)
+      }
+    case .decided:
+      guard path.steps.count == 1, path.memberNames.count == 1 else {
+        throw SourceError(at: start, "expected the name of one decided value", hint: "write _decided.number")
       }
     default:
       if !path.steps.isEmpty { throw SourceError(at: start, "\(path.root.text) has no members or elements") }

@@ -27,6 +27,10 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
 
   /// The header in which a guard records who has sent an event.
   public static let callerHeader = "varve_caller"
+  /// The header in which a guard records the digest of the rows that a batch has changed.
+  public static let digestHeader = "varve_digest"
+  /// The headers that a guard adds after its handlers have run.
+  static let resultHeaders = [DecidedField.header, digestHeader]
   static let capturedTopics = ["canal", "canal_separate"]
 
   public var topic: TopicName
@@ -56,6 +60,10 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
     isGuarded = scanner.take(keyword: "guarded")
     if isGuarded && format != .json {
       throw SourceError(at: start, "a guarded topic must have the format json")
+    }
+    if isGuarded, let typeHeader, Self.resultHeaders.contains(typeHeader) {
+      throw SourceError(
+        at: start, "only the guard writes the header \(typeHeader), so it cannot have the type")
     }
     try scanner.finish(usage: "@from TOPIC [FORMAT] [typed by header NAME | typed by field PATH] [guarded]")
   }
@@ -166,7 +174,12 @@ public struct EventSelector: Sendable, CustomStringConvertible {
     let scope = try FieldScope(events, of: inputs, schemas, at: start)
     var roots: [(root: EventPath.Root, offset: Int)] = []
     let signature = try scanner.signature { path, written, offset throws(SourceError) in
-      if path.root != .value && path.root != .header { roots.append((path.root, offset)) }
+      if path.isSetByGuard && inputs.contains(where: \.isGuarded) {
+        throw SourceError(
+          at: offset, "a new event does not have \(path) yet, so a replay would differ from the guard",
+          hint: "use the values of @decide as parameters")
+      }
+      if ![.value, .header, .decided(.unknown)].contains(path.root) { roots.append((path.root, offset)) }
       return try scope.type(of: path, written: written, at: offset)
     }
     try scanner.finish(usage: "@on TYPE, ... [from TOPIC] (PATH TYPE, ...)")
@@ -298,7 +311,7 @@ private struct FieldScope {
   /// Validates a path, and returns its type if that is known.
   func type(of path: EventPath, written: FieldType?, at offset: Int) throws(SourceError) -> FieldType? {
     guard path.root == .value else {
-      return path.root == .key && !path.steps.isEmpty ? nil : type(of: path.root)
+      return path.root != .header && !path.steps.isEmpty ? nil : type(of: path.root)
     }
     if events == .tombstones {
       throw SourceError(

@@ -1,6 +1,5 @@
 import Core
 import Database
-import Declarations
 import EventFields
 import EventLog
 import Projections
@@ -65,7 +64,7 @@ struct AppendDraft {
   /// Completes a draft that has records.
   mutating func seal(with digest: BatchDigest) {
     records[records.count - 1].headers.append(
-      RecordHeader(key: Declaration.digestHeader, value: digest.bytes))
+      RecordHeader(key: EventInput.digestHeader, value: digest.bytes))
   }
 
   /// Adds the records of a request, unless the request is a retry or expects other versions.
