@@ -59,9 +59,9 @@ public final class DeclaredProjection: Sendable {
     /// The error at which the build has stopped, on this node or on the leader.
     var buildFailure: (any Error)? { candidate.failure ?? (mayNeedBuild ? leaderFailure : nil) }
 
-    /// The tables in use, unless their revision has been replaced: its views may show rows that are hidden now.
+    /// The tables in use, unless their rows are wrong or their revision has been replaced: its views may show rows that are hidden now.
     var served: OpenGeneration? {
-      live.tables.flatMap { entry.isReplaced($0.state.revision, by: entry.activated) ? nil : $0 }
+      live.tables.flatMap { $0.hasWrongRows || entry.isReplaced($0.state.revision, by: entry.activated) ? nil : $0 }
     }
 
     func facts(isOwner: Bool) -> ProjectionLifeCycle.Facts {
@@ -186,8 +186,10 @@ public final class DeclaredProjection: Sendable {
     let isLeftBehind =
       error is DeclaredProjectionError
       && snapshots?.isNeeded(from: live.state.positions, of: live.state.revision) == true
-    guard error.showsDamage || isLeftBehind, live.markDamaged() else { return }
-    counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
+    guard error.showsDamage || isLeftBehind else { return }
+    if live.mark(error.showsDivergence ? .wrongRows : .incomplete) {
+      counts.logger.warning("rebuilding damaged read model", ["cause": .error(error)])
+    }
     reconsider()
   }
 

@@ -22,6 +22,12 @@ final class OpenGeneration: Sendable {
     }
   }
 
+  enum Damage: Comparable {
+    /// The tables cannot go on, but the rows that can be read are right.
+    case incomplete
+    case wrongRows
+  }
+
   let generation: Generation
   let store: Store
   /// True on a follower that only reads the tables, which it shares with the leader.
@@ -32,14 +38,15 @@ final class OpenGeneration: Sendable {
   let sharedError = LockedValue<String?>(nil)
   /// Nil unless the tables are being compared with others.
   let changedKeys = LockedValue<ChangedKeys?>(nil)
-  private let damage = LockedValue(false)
+  private let damage = LockedValue<Damage?>(nil)
   private let last: LockedValue<(commit: Commit, isOutdated: Bool)>
   private let onCommit: @Sendable () -> Void
 
   var commit: Commit { last.withLock { $0.commit } }
   var state: TablesState { commit.state }
   var declaration: Declaration { commit.declaration }
-  var isDamaged: Bool { damage.withLock { $0 } }
+  var isDamaged: Bool { damage.withLock { $0 != nil } }
+  var hasWrongRows: Bool { damage.withLock { $0 == .wrongRows } }
 
   init(
     _ generation: Generation, creating revision: Revision?, isObserved: Bool = false,
@@ -130,7 +137,7 @@ final class OpenGeneration: Sendable {
 
   /// Returns true if the tables counted as intact until now. Tables that have once shown damage are never kept, since another
   /// attempt may not touch the damaged page.
-  func markDamaged() -> Bool { damage.withLock { !exchange(&$0, with: true) } }
+  func mark(_ new: Damage) -> Bool { damage.withLock { exchange(&$0, with: max($0 ?? new, new)) == nil } }
 
   func reloadState() async throws { try recordCommit(try await store.state()) }
 
