@@ -20,7 +20,7 @@ def test_the_node_whose_tables_differ_rebuilds_them(folder):
     settings = {"access.tokens": principals(admin={"right": "manage"})}
     with Cluster(folder, settings=lambda node: settings | ports(node.host)).start() as cluster:
         leader, (odd, other) = cluster.leader(), cluster.followers()
-        banks = {name: Bank(leader, name, NOTES) for name in ("following", "rejecting", "leading")}
+        banks = {name: Bank(leader, name, NOTES) for name in ("following", "rejecting", "leading", "accepting")}
 
         def row(name, node):
             return wait("a row", lambda: banks[name].get("tables/notes/a", node=node)["row"], ignoring=AssertionError)
@@ -31,7 +31,9 @@ def test_the_node_whose_tables_differ_rebuilds_them(folder):
         odd.stop()
         for name in banks:
             path = max((odd.data / "projections" / name).glob("*-v*.sqlite"))
-            change_with_checksums(path, "update notes set " + ("cents = 0" if name == "rejecting" else "note = 'wrong'"))
+            change_with_checksums(
+                path, "update notes set " + {"rejecting": "cents = 0", "accepting": "cents = 9"}.get(name, "note = 'wrong'")
+            )
         odd.start()
         cluster.settle()
         assert row("following", odd)["note"] == "wrong"
@@ -48,3 +50,6 @@ def test_the_node_whose_tables_differ_rebuilds_them(folder):
         wait("an append", lambda: banks["leading"].post(event("a", "Received", 1), key="k", node=odd)[0] == 200)
         wait("the leader's repair", lambda: all(row("leading", node) == right for node in cluster.nodes))
         assert odd.lines("rebuilding damaged read model", cause="another node gets other rows")
+
+        banks["accepting"].append(event("a", "Received", -9), node=odd)
+        odd.wait_for_lines("rebuilding damaged read model", projection="accepting", cause="another node gets other rows")

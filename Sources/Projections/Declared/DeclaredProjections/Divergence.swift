@@ -19,7 +19,7 @@ struct DivergencePolicy: Sendable {
 
   /// Returns true if the tables in use have to be rebuilt, and false if they are the result of a recent rebuild.
   ///
-  /// - Parameter offset: the first event of the round with another digest, if there is such a round.
+  /// - Parameter offset: the first event that has had another effect; nil if another node has found the difference.
   mutating func condemns(_ generation: Int, at offset: Int64?, now: MonotonicInstant) -> Bool {
     if let condemned {
       if condemned.generation == generation { return true }
@@ -67,12 +67,12 @@ extension DeclaredContext {
     divergences.withLock { body(&$0[name, default: DivergencePolicy()]) }
   }
 
-  /// Handles a round that has changed other rows in some tables than in the guard's tables. Throws if the tables have to be rebuilt.
+  /// Handles a round whose effect on some tables differs from its effect on the guard's tables. Throws if the tables have to be rebuilt.
   func noteDivergence(of generation: Generation, isInUse: Bool, at offset: Int64) throws(DatabaseError) {
     let name = generation.projection
     let now = time.monotonic
     if isInUse, withDivergence(of: name, { $0.condemns(generation.number, at: offset, now: now) }) {
-      throw .divergence("the events from offset \(offset) change other rows than they did for the guard")
+      throw .divergence("the events from offset \(offset) have another effect than they had for the guard")
     }
     guard withDivergence(of: name, { $0.reports(offset, now: now) }) else { return }
     logger.warning(

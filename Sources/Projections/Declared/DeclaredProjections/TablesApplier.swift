@@ -542,21 +542,14 @@ final class TablesApplier {
     try await store.change { try $0.writer.setFailure(failure) }
     state.failure = failure
     try generation?.recordCommit(state)
-    if isFirstStop && suspectsTables(ofRejecting: event) {
-      throw DatabaseError.divergence(
-        "it rejects the event at offset \(event.offset), which the guard has accepted")
+    // The event has fitted the guard's tables, so one of the two copies is wrong.
+    if let generation, isFirstStop, runner.writer.hashesRows,
+      event.offset >= state.revision.guardedFrom ?? .max
+    {
+      try context.noteDivergence(of: generation.generation, isInUse: counts != nil, at: event.offset)
     }
     try await reconcileChanges()
     return failure
-  }
-
-  /// True if a rebuild may get past an event, because the event fits the leader's copy of the tables.
-  private func suspectsTables(ofRejecting event: RejectedEvent) -> Bool {
-    guard let number = generation?.generation.number, counts != nil, !store.isPostgres,
-      event.offset >= state.revision.guardedFrom ?? .max
-    else { return false }
-    let now = context.time.monotonic
-    return context.withDivergence(of: declaration.name) { $0.condemns(number, at: nil, now: now) }
   }
 
   private func explain(_ limit: ExceededLimit, at event: RejectedEvent) async throws
