@@ -110,7 +110,8 @@ public struct TestRunner: Sendable {
           outcome.rows.append(try await store.rows(test.queries[index].statement))
         }
       }
-      return (outcome, try await contents(of: store), accepted)
+      let tables = try await contents(of: store)
+      return (outcome, tables, accepted)
     }
   }
 }
