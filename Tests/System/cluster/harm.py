@@ -46,7 +46,8 @@ def delete(path, older):
 
 def age(path, older):
     """`older` is the path in an earlier copy of the data directory."""
-    delete(path, older)
+    if path.exists():
+        delete(path, older)
     if older.exists():
         subprocess.run(["cp", "--archive", older, path], check=True)
 

@@ -5,6 +5,7 @@
 
 import itertools
 import random
+import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -36,6 +37,20 @@ class Sweep(FilesCluster):
         self.victim.launch()
         return self
 
+    def copy_tables(self):
+        """Gives the older copy the tables from the middle of the previous run, since a clean stop leaves no write-ahead log."""
+        waiting = self.older.with_name("running-tables")
+        if waiting.exists():
+            shutil.rmtree(self.older / "projections")
+            waiting.rename(self.older / "projections")
+        # A file may disappear during the copy.
+        subprocess.run(["cp", "--archive", self.victim.data / "projections", waiting], check=False)
+
+    def find(self, pattern):
+        """The last file that the victim has, or that only the older copy has."""
+        found = list(self.victim.data.glob(pattern))
+        return max(found or [self.victim.data / path.relative_to(self.older) for path in self.older.glob(pattern)])
+
     def write(self):
         self.settle()
         records, path = [f"{len(self.records) + number:0300}" for number in range(15)], f"/{len(self.records) % 4}"
@@ -46,6 +61,8 @@ class Sweep(FilesCluster):
         self.records += records
         self.files[path] = random.randbytes(100_000)
         self.store(path, self.files[path])
+        if self.older.exists():
+            self.copy_tables()
 
     def stop_cleanly(self):
         self.victim.stop()
@@ -85,10 +102,11 @@ class Sweep(FilesCluster):
             assert result.returncode == 0 or (node is self.victim and "a page does not match" in result.stderr), result.stderr
 
 
+OLDER_LOG, OLDER_FILE = {"projections/files/*-v*.sqlite-wal": age}, {"projections/files/*-v*.sqlite": age}
 SAMPLE = [
     (Sweep.cut_power, {"log/files-0/*.log": flip, "log/orders-0/*.log": truncate, "log/leader-epochs": age}),
-    (Sweep.stop_cleanly, {"log/__varve-0": delete, "log/replica": flip, "etcd/member/wal/*.wal": flip}),
-    (Sweep.cut_power, {"log/files-0": delete, "cluster/leadership": flip, "projections/cluster/*.sqlite": truncate}),
+    (Sweep.stop_cleanly, {"log/__varve-0": delete, "log/replica": flip, "etcd/member/wal/*.wal": flip} | OLDER_LOG),
+    (Sweep.cut_power, {"log/files-0": delete, "cluster/leadership": flip, "projections/cluster/*.sqlite": truncate} | OLDER_FILE),
 ]
 
 
@@ -101,7 +119,7 @@ def test_a_sample_of_damaged_files(folder):
             stop(sweep)
             for pattern, harm in harms.items():
                 if not (sweep.brokers and pattern.startswith("etcd")):
-                    sweep.harm(harm, max(sweep.victim.data.glob(pattern)))
+                    sweep.harm(harm, sweep.find(pattern))
             sweep.check()
         sweep.verify_tables()
 
@@ -158,6 +176,9 @@ def test_every_kind_of_file(folder, harm, stop):
             sweep.write()
             stop(sweep)
             kinds = kinds_of_files(sweep.victim.data)
+            if harm is age:
+                logs = {kind: path for kind, path in kinds_of_files(sweep.older).items() if kind.endswith("-wal")}
+                kinds = {kind: sweep.victim.data / path.relative_to(sweep.older) for kind, path in logs.items()} | kinds
             # A round takes one file from each part of the data directory.
             chosen = {
                 Path(kind).parent.parts[: 2 if kind.startswith(("log/", "projections/")) else 1]: kind

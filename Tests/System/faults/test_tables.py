@@ -137,6 +137,36 @@ def test_tables_are_rebuilt_if_a_checkpoint_is_ahead_of_their_damaged_write_ahea
         node.run("replay", "--verify", "--projection=files")
 
 
+def test_tables_are_rebuilt_if_their_file_or_their_write_ahead_log_is_older_than_the_other(folder):
+    def add(name):
+        node.run("access", "add", name)
+        names.append(name)
+
+    def restart_with(path, content):
+        path.write_bytes(content)
+        node.start().wait_for_lines("rebuilding damaged read model")
+        assert all(name in node.run("access", "list").stdout for name in names)
+
+    names = []
+    with Node(folder).start() as node:
+        add("first")
+        log = node.data / "projections/access/1-v1.sqlite-wal"
+        older = log.read_bytes()
+        add("second")
+        node.stop()
+        restart_with(log, older)
+
+        tables = node.data / "projections/access/2-v1.sqlite"
+        older = tables.read_bytes()
+        add("third")
+        node.stop()
+        node.start()
+        add("fourth")
+        node.kill()
+        restart_with(tables, older)
+        node.run("replay", "--verify", "--projection=access")
+
+
 def test_a_node_starts_without_postgresql_and_opens_its_domains_when_it_is_there(folder):
     postgres, kafka = Postgres(folder / "postgres"), free_port()
     settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}

@@ -76,8 +76,8 @@ public final class Store: Sendable {
     case .sqlite(let connection):
       // After a failed rollback every statement fails, and so does the next transaction.
       guard commits else { return try connection.rollback() }
-      try connection.commit()
-      if case .sqlite(let backend) = backend { try backend.recordCommit() }
+      guard case .sqlite(let backend) = backend else { return try connection.commit() }
+      try backend.commit()
     case .postgres(let connection):
       if commits { return try await connection.commit() }
       // A rollback fails only on a lost connection, which ends the transaction as well.
@@ -342,6 +342,7 @@ public final class ReadOnlyStore: Sendable {
 final class SQLiteBackend: Sendable {
   /// Used on the store's loop, by one transaction at a time.
   private let writer: ThreadConfined<SQLiteConnection>
+  private let stamper = LockedValue(SQLiteCommitStamper())
   private let readers: SQLiteReaderPool
   private let checkpointer: SQLiteCheckpointer
   private let settings: SQLiteSettings
@@ -357,12 +358,29 @@ final class SQLiteBackend: Sendable {
     await checkpointer.awaitCapacity()
     // No checkpoint gets past a damaged page, so the write-ahead log would grow forever.
     if let failure = checkpointer.failure, case .damaged = failure { throw failure }
-    try writer.value.begin(.write)
-    return Tables(.sqlite(writer.value))
+    let writer = writer.value
+    try writer.begin(.write)
+    do throws(DatabaseError) {
+      let changes = try SQLiteCommitStamper.Changes(of: writer)
+      stamper.withLock { $0.changesAtBegin = changes }
+    } catch {
+      try writer.rollback()
+      throw error
+    }
+    return Tables(.sqlite(writer))
   }
 
-  func recordCommit() throws(DatabaseError) {
-    if let pages = try writer.value.takeJournalPages() { checkpointer.recordCommit(journalPages: pages) }
+  /// Commits the transaction with its stamp, or rolls it back if that fails.
+  func commit() throws(DatabaseError) {
+    let writer = writer.value
+    do throws(DatabaseError) {
+      if settings.isDurable { try stamper.withLock { $0 }.stamp(on: writer) }
+    } catch {
+      try writer.rollback()
+      throw error
+    }
+    try writer.commit()
+    if let pages = try writer.takeJournalPages() { checkpointer.recordCommit(journalPages: pages) }
   }
 
   func read<Output: Sendable>(
@@ -393,7 +411,10 @@ final class SQLiteBackend: Sendable {
     try await readers.close()
     try await checkpointer.close()
     let writer = writer
-    try await loop.run { () throws(DatabaseError) in try writer.value.close() }
+    try await loop.run { () throws(DatabaseError) in
+      try writer.value.close()
+      try SQLitePartialCheckpoint(of: writer.value.path).removeIfLogIsGone()
+    }
   }
 }
 

@@ -53,6 +53,24 @@ import Testing
     return bytes
   }
 
+  @Test func stampsOnlyCommitsThatChangeSomething() async throws {
+    try await Self.withStore { store, fixture, _ in
+      let reader = try fixture.reader()
+      for (script, commits) in [
+        ("SELECT * FROM items", 0), ("DELETE FROM items WHERE id = 1", 0),
+        ("INSERT INTO items VALUES (1, x'')", 1),
+        ("CREATE INDEX by_bytes ON items (bytes)", 1),
+      ] {
+        let before = try reader.commitStamp
+        try await store.loop.run {
+          try await store.write { tables throws(DatabaseError) in try await tables.run(script: script) }
+        }
+        #expect(before.distance(to: try reader.commitStamp) == commits, "\(script)")
+      }
+      try reader.close()
+    }
+  }
+
   @Test func limitsWriteAheadLog() async throws {
     try await Self.withStore { store, fixture, _ in
       for round in 0..<20 {

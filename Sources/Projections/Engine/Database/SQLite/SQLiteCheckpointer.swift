@@ -96,7 +96,7 @@ final class SQLiteCheckpointer: Sendable {
   private func run(_ mode: SQLiteConnection.CheckpointMode) {
     let outcome: Result<SQLiteConnection.Checkpoint, DatabaseError>
     do {
-      outcome = .success(try connection.checkpoint(mode))
+      outcome = .success(try checkpoint(mode))
     } catch {
       outcome = .failure(error)
     }
@@ -121,6 +121,26 @@ final class SQLiteCheckpointer: Sendable {
       return state.waiting
     }
     for waiter in waiting { waiter.resume() }
+  }
+
+  /// Runs a checkpoint, and records whether it has left the database file incomplete.
+  private func checkpoint(_ mode: SQLiteConnection.CheckpointMode) throws(DatabaseError)
+    -> SQLiteConnection.Checkpoint
+  {
+    guard connection.settings.isDurable else { return try connection.checkpoint(mode) }
+    let partial = SQLitePartialCheckpoint(of: connection.path)
+    let result: SQLiteConnection.Checkpoint
+    do { result = try connection.checkpoint(mode) } catch {
+      // A checkpoint that gives up waiting for readers has copied the pages that they allow.
+      if case .busy = error { try partial.write(try connection.commitStamp) }
+      throw error
+    }
+    if result.copiedPages == result.journalPages {
+      try partial.remove()
+    } else if result.copiedPages != state.withLock({ $0.copiedPages }) {
+      try partial.write(try connection.commitStamp)
+    }
+    return result
   }
 
   private func awaitIdle() async {

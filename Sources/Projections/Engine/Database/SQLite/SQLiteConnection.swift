@@ -250,6 +250,16 @@ final class SQLiteConnection: @unchecked Sendable {
     return value
   }
 
+  /// Like `integer`, for a frequent query.
+  func integer(cached sql: StaticString) throws(DatabaseError) -> Int64 {
+    var result = SQLValue.null
+    try statement(sql).query([]) { row throws(DatabaseError) in result = try row.value(at: 0) }
+    guard case .integer(let value) = result else {
+      throw .statement(sql: sql.description, reason: "the result is not an integer")
+    }
+    return value
+  }
+
   /// Returns the text of a query with one row and one column.
   private func text(_ sql: String) throws(DatabaseError) -> String {
     guard case .text(let value) = try first(sql) else {

@@ -10,8 +10,9 @@ enum SQLitePageChecksums {
   static let mismatch = SQLITE_IOERR | 32 << 8
   /// The name under which `register` makes the VFS known.
   static let name = "varve"
+  /// The result of reading beyond the end of a file: SQLITE_IOERR_SHORT_READ.
+  static let shortRead = SQLITE_IOERR | 2 << 8
 
-  private static let shortRead = SQLITE_IOERR | 2 << 8
   private static let headerBytes = 100
   /// The position in the file's header of the number of reserved bytes.
   private static let reservedBytesPosition = 20

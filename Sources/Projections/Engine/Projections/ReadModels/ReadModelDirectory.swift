@@ -101,10 +101,13 @@ public struct ReadModelDirectory: ReadModels {
   public func newGeneration(of projection: ProjectionName, version: Int) throws(EngineError) -> Generation {
     let newest = max(
       try generations(of: projection).last?.number ?? 0, opened.withLock { $0[projection] ?? 0 })
+    let generation = Generation(projection, number: newest + 1, version: version)
     try EngineError.wrapFileErrors { () throws(FileError) in
       try files.createDirectories(path / projection.text)
+      // A lost file of the same name may have left its companions.
+      try removeCompanions(of: generation)
     }
-    return Generation(projection, number: newest + 1, version: version)
+    return generation
   }
 
   /// Like `newGeneration`, as only one node uses a directory.
@@ -156,12 +159,17 @@ public struct ReadModelDirectory: ReadModels {
   public func drop(_ generation: Generation) throws(EngineError) {
     if try current(of: generation.projection) == generation { throw .inUse(generation) }
     try EngineError.wrapFileErrors { () throws(FileError) in
+      try removeCompanions(of: generation)
       let file = file(of: generation)
-      // A leftover write-ahead log would be applied to a new file of the same name.
-      for suffix in ["-wal", "-shm", ""] {
-        let part = FilePath(file.string + suffix)
-        if try files.exists(part) { try files.removeDurably(part) }
-      }
+      if try files.exists(file) { try files.removeDurably(file) }
+    }
+  }
+
+  /// Deletes the files beside a generation's file, which would be applied to a new file of the same name.
+  private func removeCompanions(of generation: Generation) throws(FileError) {
+    for suffix in ["-wal", "-shm", SQLitePartialCheckpoint.suffix] {
+      let companion = FilePath(file(of: generation).string + suffix)
+      if try files.exists(companion) { try files.removeDurably(companion) }
     }
   }
 
