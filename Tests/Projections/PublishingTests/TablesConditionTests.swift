@@ -14,4 +14,15 @@ struct TablesConditionTests {
       lag: .init(events: Int64(events), time: .seconds(seconds)), lastError: nil)
     #expect(TablesCondition([status]) == expected)
   }
+
+  @Test(arguments: [
+    (TablesCondition.running, true, TablesCondition.running), (.running, false, .behind),
+    (.behind, true, .behind),
+    (.stopped, false, .stopped),
+  ])
+  func aResponseThatMayLackEventsIsNeverRunning(
+    general: TablesCondition, isCurrent: Bool, expected: TablesCondition
+  ) {
+    #expect(general.forResponse(isCurrent: isCurrent) == expected)
+  }
 }

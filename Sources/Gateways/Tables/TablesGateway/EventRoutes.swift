@@ -87,12 +87,12 @@ struct EventRoutes: Sendable {
     }
     try client.requireEvents(of: tables.topics)
     try await service.requireKnown(request.after, in: tables)
-    _ = try await service.version(of: tables, for: request)
+    let reached = try await service.version(of: tables, for: request)
     let turn = try await service.turns.enter(name, account: client.account, isExport: false)
     let memory = MemoryBudget.Reservation(service.memory, user: client.account)
     defer { memory.resize(to: 0) }
     let page = await Result<ByteBuffer, any Error> {
-      try await self.page(of: key, after: start, limit: request.rowsMaximum, tables, client)
+      try await self.page(of: key, after: start, limit: request.rowsMaximum, tables, reached, client)
     }
     service.turns.leave(turn)
     guard memory.tryResize(to: try page.get().count) else { throw TablesError.outOfMemory }
@@ -100,7 +100,8 @@ struct EventRoutes: Sendable {
   }
 
   private func page(
-    of key: String, after start: Int64, limit: Int, _ tables: any PublishedTables, _ client: TablesClient
+    of key: String, after start: Int64, limit: Int, _ tables: any PublishedTables, _ reached: ReachedVersion,
+    _ client: TablesClient
   ) async throws -> ByteBuffer {
     let history = KeyHistory(of: ByteBuffer(key))
     let found = try await tables.read(isBrief: limit <= RowsRequest.pageRows) {
@@ -136,7 +137,7 @@ struct EventRoutes: Sendable {
       "version": .integer(found.version), "events": .array(events),
       "next": last < found.version ? .string(String(last)) : .null,
       "position": JSONValue(service.positions(of: found.tables)),
-      "state": .string(tables.condition(following: nil).rawValue),
+      "state": .string(tables.condition(at: reached).rawValue),
     ]
     return ByteBuffer(page.text() + "\n")
   }

@@ -78,16 +78,17 @@ final class LiveQuery: Feed, @unchecked Sendable {
   private func runRound(as client: TablesClient) async throws {
     round += 1
     let tables = try source.service.projection(projection, for: client)
-    let (version, result) = try await RequestBarrier.scope {
-      () async throws -> (TablesVersion, (Output, Duration)?) in
-      let version = try await source.service.version(of: tables, for: request)
-      let result = version == checked?.version ? nil : try await query(as: client)
-      return (version, result)
+    let (reached, result) = try await RequestBarrier.scope {
+      () async throws -> (ReachedVersion, (Output, Duration)?) in
+      let reached = try await source.service.version(of: tables, for: request)
+      let result = reached.version == checked?.version ? nil : try await query(as: client)
+      return (reached, result)
     }
+    let version = reached.version
     // This applies the revocations that precede the rows.
     try await source.confirm()
     checked = (version, round)
-    condition = tables.condition(following: nil)
+    condition = tables.condition(at: reached)
     if let result {
       output = result.0
       wakeSubscribers()

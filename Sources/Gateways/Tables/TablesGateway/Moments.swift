@@ -21,6 +21,8 @@ final class Moments: Sendable {
     let projection: ProjectionName
     let build: String
     let end: ReplayEnd
+    /// A moment has no events that the tables in use lacked, so the moment of tables that were behind must not pass for a complete one.
+    let isCurrent: Bool
   }
 
   private struct Entry {
@@ -59,7 +61,7 @@ final class Moments: Sendable {
 
   /// Returns the tables of a moment, or throws the progress if they are not built within `wait`.
   func tables(
-    of projection: any PublishedTables, _ current: TablesVersion, asOf end: ReplayEnd,
+    of projection: any PublishedTables, _ current: ReachedVersion, asOf end: ReplayEnd,
     for client: TablesClient,
     wait: Duration
   )
@@ -75,7 +77,8 @@ final class Moments: Sendable {
       }
     default: break
     }
-    let key = Key(projection: projection.name, build: current.build, end: end)
+    let key = Key(
+      projection: projection.name, build: current.version.build, end: end, isCurrent: current.isCurrent)
     let began = loop.time.monotonic
     let deadline = began.advanced(by: wait)
     while true {
@@ -138,7 +141,7 @@ final class Moments: Sendable {
     let deadline = loop.time.monotonic.advanced(by: lifetime)
     while loop.time.monotonic < deadline {
       try await loop.sleep(for: Self.buildCheckInterval)
-      if try await projection.version(atLeast: [], timeout: .zero).build != key.build { return }
+      if try await projection.version(atLeast: [], timeout: .zero).version.build != key.build { return }
     }
   }
 

@@ -140,7 +140,9 @@ extension Operation {
   fileprivate func returning(_ members: [OpenAPISchema.Property]) -> Operation {
     parameter("_after", in: .query, .string(), "Positions that the tables must have reached.")
       .parameter("_as_of", in: .query, .string(), "A past time, or positions.")
-      .parameter("_wait", in: .query, .string(), "The time to wait for `_after` or `_as_of`, such as `5s`.")
+      .parameter(
+        "_wait", in: .query, .string(), "The time to wait for new events, `_after` or `_as_of`, such as `5s`."
+      )
       .responds(
         200, "The result.",
         fields: [.required("Varve-Position", .string()), .required("Varve-State", .condition)],

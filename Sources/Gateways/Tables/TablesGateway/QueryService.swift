@@ -179,10 +179,10 @@ public final class QueryService: Sendable {
       if place?.tryResize(to: 1) == false { throw TablesError.busy("too many queries are running") }
       defer { place?.resize(to: 0) }
 
-      let version = moment?.version ?? current
+      let version = moment?.version ?? current.version
       let plan = try await plan(
         request, VisibleProjection(tables, schema: moment?.schema, to: client), build: version.build)
-      let condition = tables.condition(following: nil)
+      let condition = tables.condition(at: current)
       if isKnown(version, condition) { return nil }
       let turn =
         plan.isBrief ? [] : try await turns.enter(name, account: client.account, isExport: request.isExport)
@@ -217,7 +217,7 @@ public final class QueryService: Sendable {
     }
   }
 
-  func version(of tables: any PublishedTables, for request: RowsRequest) async throws -> TablesVersion {
+  func version(of tables: any PublishedTables, for request: RowsRequest) async throws -> ReachedVersion {
     do { return try await tables.version(atLeast: request.after, timeout: request.wait) } catch {
       if tables.condition(following: nil) == .stopped { throw TablesError.stopped(tables.name.text) }
       throw error
@@ -246,7 +246,7 @@ public final class QueryService: Sendable {
       var part = request
       part.cursor = cursor
       part.limit = RowDifferences.Run.rowsMaximum
-      let build = (moment?.version ?? current).build
+      let build = (moment?.version ?? current.version).build
       let plan = try await plan(
         part, VisibleProjection(tables, schema: moment?.schema, to: client), build: build)
       return try await read(tables, moment, isBrief: false) { reader, found in
@@ -276,9 +276,9 @@ public final class QueryService: Sendable {
       }
       page = merged
       if merged.next != nil && !merged.isFull && time.monotonic < deadline { continue }
-      let version = later?.version ?? current
+      let version = later?.version ?? current.version
       let positions = self.positions(of: version)
-      let condition = tables.condition(following: nil)
+      let condition = tables.condition(at: current)
       let encoder = merged.finished(at: positions, condition)
       guard held.tryResize(to: encoder.output.count) else { throw TablesError.outOfMemory }
       return Rows(
@@ -366,7 +366,7 @@ public final class QueryService: Sendable {
     _ body:
       @escaping @Sendable (TableReader, TablesVersion, CheckedStatement, [SQLValue]) async throws -> Output?
   ) async throws -> Output? {
-    let build = try await tables.version(atLeast: [], timeout: request.wait).build
+    let build = try await tables.version(atLeast: [], timeout: .zero).version.build
     guard try VisibleProjection(tables, to: client).relation(relation.name) == relation else { return nil }
     let plan = try await plan(request, from: relation, in: tables.name.text, build: build)
     let turn = try await turns.enter(tables.name.text, account: client.account, isExport: request.isPlain)

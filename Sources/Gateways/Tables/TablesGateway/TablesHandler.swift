@@ -166,10 +166,12 @@ public final class TablesHandler: HTTPHandler {
       var list: [JSONValue] = []
       for tables in service.projections(for: client) {
         // One projection that has stopped must not hide the others.
-        let positions = try? await service.positions(of: tables.version(atLeast: [], timeout: .seconds(1)))
+        let reached = try? await tables.version(atLeast: [], timeout: .seconds(1))
+        let positions = reached.map { service.positions(of: $0.version) }
+        let condition = tables.condition(following: nil).forResponse(isCurrent: reached?.isCurrent == true)
         list.append([
           "name": .string(tables.name.text), "position": positions.map { JSONValue($0) } ?? .null,
-          "state": .string(tables.condition(following: nil).rawValue),
+          "state": .string(condition.rawValue),
         ])
       }
       body = ByteBuffer((["projections": .array(list)] as JSONValue).text() + "\n")

@@ -78,7 +78,8 @@ struct QueryCommand: DataCommand {
     } while next != nil && rows.count < limit
     if let state {
       try console.note(
-        "warning: the projection is \(state), so these rows lack newer events: see `varve projections list`")
+        "warning: the projection is \(state), so these rows may lack newer events: see `varve projections list`"
+      )
     }
 
     guard let columns = rows.first?.object?.members else { return try console.note("no rows") }

@@ -32,59 +32,111 @@ extension DeclaredProjection: PublishedTables {
   }
 
   public func version(atLeast positions: [ConsistencyToken], timeout: Duration) async throws(QueryError)
-    -> TablesVersion
+    -> ReachedVersion
   {
-    if context.log.replica != nil { try await awaitActiveRevision() }
+    let time = context.time
+    let began = time.monotonic
+    let deadline = began.advanced(by: timeout)
+    let shortDeadline = min(deadline, began.advanced(by: Failover.waitMaximum))
+    let isConfirmed = try await confirmLog(within: shortDeadline.since(began))
     if state.withLock({ $0.served == nil }) { _ = await wait(atMost: timeout) { $0.served != nil } }
-    let commit = try await tablesAfterSwap().commit
-    if positions.isEmpty && context.log.replica == nil { return commit.version }
-    let revision = commit.state.revision
-    if context.log.replica != nil {
-      let ends: Positions
-      do { ends = try await commit.state.reachableEnds(in: context.log) } catch {
-        throw .outdated(PartitionID(revision.topics[0], 0), cause: error.engineError)
-      }
-      // No node is beyond an event at which the projection has stopped, unless the log has a decision to skip the event.
-      try await reach(ends.tokens, timeout: Failover.waitMaximum, unlessStopped: true)
+    let tables = try await tablesAfterSwap().commit.state
+    var isCurrent = isConfirmed && tables.hasEvents(of: context.log)
+    var ends: Positions?
+    if timeout > .zero && isConfirmed && !(isCurrent && tables.revision.externalTopics.isEmpty) {
+      isCurrent = false
+      ends = try await reachableEnds(of: tables, until: shortDeadline)
     }
-    try await reach(positions, timeout: timeout, unlessStopped: false)
-    return try await tablesAfterSwap().commit.version
+    if let error = await reach(positions, timeout: deadline.remaining(on: time)) { throw error }
+    if let ends { isCurrent = try await catchUp(with: ends, of: tables.revision, until: shortDeadline) }
+    let commit = try await tablesAfterSwap().commit
+    // A revision with other topics may have come into use meanwhile.
+    return ReachedVersion(
+      commit.version, isCurrent: isCurrent && commit.state.revision.topics == tables.revision.topics)
   }
 
   /// Waits until this node has the leader's log, and no longer has the tables of a revision that the log shows to be replaced.
-  private func awaitActiveRevision() async throws(QueryError) {
+  /// Returns false if no leader responds in time. A guarded projection throws instead, since its readers must see every accepted event.
+  private func confirmLog(within timeout: Duration) async throws(QueryError) -> Bool {
+    if context.log.replica == nil { return true }
+    if timeout == .zero { return false }
     var history = context.history.withLock { $0 }
-    do {
+    let isGuarded = (live?.state.revision ?? history.entries[name]?.latest)?.guardedFrom != nil
+    let passBarrier: @Sendable () async throws -> Void = { [context] in
       try await context.log.passBarrierWaitingForLeader(time: context.time)
+    }
+    do {
+      if isGuarded {
+        try await passBarrier()
+      } else if await context.loop.attempt(for: timeout, passBarrier) == nil {
+        return false
+      }
       try await history.update(from: context.log.events)
       try await context.engine.decisions.update(from: context.log)
     } catch {
       throw .outdated(PartitionID(topics[0], 0), cause: error.engineError)
     }
-    guard let entry = history.entries[name] else { return }
+    guard let entry = history.entries[name] else { return true }
     let isReached = await wait(atMost: Failover.waitMaximum) { state in
       state.live.tables.map { !entry.isReplaced($0.state.revision, by: entry.activated) } ?? true
     }
     if !isReached { throw notBuilt }
+    return true
   }
 
-  private func reach(_ positions: [ConsistencyToken], timeout: Duration, unlessStopped: Bool)
+  /// Returns the ends of the sources; nil if a source cannot be read in time, which the projection itself reports.
+  private func reachableEnds(of tables: TablesState, until deadline: MonotonicInstant)
     async throws(QueryError)
+    -> Positions?
   {
+    let log = context.log
+    if tables.revision.guardedFrom == nil {
+      return await context.loop.attempt(for: deadline.remaining(on: context.time)) {
+        try await tables.reachableEnds(in: log)
+      }
+    }
+    do { return try await tables.reachableEnds(in: log) } catch {
+      if state.withLock({ hasStopped($0) }) { return nil }
+      throw .outdated(PartitionID(tables.revision.topics[0], 0), cause: error.engineError)
+    }
+  }
+
+  /// Returns false if the tables do not reach the ends in time. A guarded projection throws instead, unless it has stopped.
+  private func catchUp(with ends: Positions, of revision: Revision, until deadline: MonotonicInstant)
+    async throws(QueryError) -> Bool
+  {
+    let isGuarded = revision.guardedFrom != nil
+    var timeout = isGuarded ? Failover.waitMaximum : deadline.remaining(on: context.time)
+    // A long backlog must not delay every reader.
+    if !isGuarded && condition(following: nil) == .behind { timeout = .zero }
+    guard let error = await reach(ends.tokens, timeout: timeout, unlessStopped: true) else { return true }
+    if isGuarded && !state.withLock({ hasStopped($0) }) { throw error }
+    return false
+  }
+
+  /// True if the tables in use will take no further event until an operator acts.
+  private func hasStopped(_ state: State) -> Bool {
+    guard let tables = state.live.tables?.state else { return false }
+    if tables.loss != nil || state.live.failure is DeclaredProjectionError { return true }
+    return tables.failure.map { !context.skips($0.offset, of: $0.partition, in: name) } ?? false
+  }
+
+  /// Returns the error for a position that the tables have not reached in time.
+  private func reach(_ positions: [ConsistencyToken], timeout: Duration, unlessStopped: Bool = false) async
+    -> QueryError?
+  {
+    if positions.isEmpty { return nil }
     var error: QueryError?
     _ = await wait(atMost: timeout) { state in
       error = nil
       guard let tables = state.live.tables?.state else { return true }
-      if unlessStopped, let stop = tables.failure, !context.skips(stop.offset, of: stop.partition, in: name) {
-        return true
-      }
       for position in positions where tables.revision.topics.contains(position.partition.topic) {
         let reached = LogOffset(tables.positions[position.partition, default: 0])
         if reached < position.next { error = .tooEarly(position, reached: reached) }
       }
-      return error == nil
+      return error == nil || unlessStopped && hasStopped(state)
     }
-    if let error { throw error }
+    return error
   }
 
   public func read<Output: Sendable>(
@@ -244,7 +296,17 @@ extension Declaration {
 }
 
 extension TablesState {
-  func progress(to goal: Positions) -> ReplayProgress {
+  /// True if the tables have all committed events in this node's copy of the log. External topics are left out.
+  fileprivate func hasEvents(of log: EventLog) -> Bool {
+    revision.topics.allSatisfy { name in
+      if revision.isExternal(name) { return true }
+      // The projection itself reports a topic that is deleted.
+      guard let partitions = try? log.topic(name).partitions else { return false }
+      return partitions.allSatisfy { $0.lastStableOffset.value <= positions[$0.id, default: 0] }
+    }
+  }
+
+  fileprivate func progress(to goal: Positions) -> ReplayProgress {
     ReplayProgress(
       done: revision.start.distance(to: positions), left: positions.distance(to: goal), resumedAt: 0)
   }

@@ -132,10 +132,10 @@ private final class CompiledTables: PublishedTables {
   }
 
   func version(atLeast positions: [ConsistencyToken], timeout: Duration) async throws(QueryError)
-    -> TablesVersion
+    -> ReachedVersion
   {
-    try await reader.catchUp(with: positions, timeout: timeout)
-    return latest.withLock { $0 }.version(reader.current)
+    let isCurrent = try await reader.catchUp(with: positions, timeout: timeout)
+    return ReachedVersion(latest.withLock { $0 }.version(reader.current), isCurrent: isCurrent)
   }
 
   private func publisher(of view: String?) -> ViewPublisher? { changes.first { $0.name.view == view } }
@@ -170,7 +170,7 @@ private final class CompiledTables: PublishedTables {
     _ body:
       @escaping @Sendable (TableReader, PublishedSchema, TablesVersion) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
-    try await reader.read { tables, snapshot throws(DatabaseError) in
+    try await reader.read(acceptsOutdated: true) { tables, snapshot throws(DatabaseError) in
       let layout = self.layout(of: try await self.projection.views(reading: tables))
       return try await body(tables, layout.schema, layout.version(snapshot))
     }

@@ -23,10 +23,10 @@ public protocol PublishedTables: Sendable {
   /// Prepares to join later snapshots of a table with its change topic.
   func locator(of table: String, in changes: Partition) async throws -> SnapshotLocator
 
-  /// Waits until the tables have the events before `positions` and, in a cluster, all events that another
-  /// node may have shown. Positions of other topics are ignored. It runs no query.
+  /// Waits until the tables have the events before `positions`, and for a short time until they have all acknowledged events.
+  /// Positions of other topics are ignored. It runs no query, and with a timeout of zero it needs no other server.
   func version(atLeast positions: [ConsistencyToken], timeout: Duration) async throws(QueryError)
-    -> TablesVersion
+    -> ReachedVersion
 
   /// Runs `body` on a snapshot of the tables, with connections that the projection's own gateways do not need.
   ///
@@ -117,6 +117,11 @@ public enum TablesCondition: String, CaseIterable, Sendable {
     }
     self = partitions.contains { $0.lastError != nil } ? .stopped : isBehind ? .behind : .running
   }
+
+  /// Returns the condition for a response, which is never `running` if the response may lack acknowledged events.
+  public func forResponse(isCurrent: Bool) -> TablesCondition {
+    self == .running && !isCurrent ? .behind : self
+  }
 }
 
 /// The tables, views and queries that a projection offers to its readers.
@@ -162,6 +167,25 @@ public struct TablesVersion: Hashable, Sendable {
   public init(build: String, positions: [ConsistencyToken]) {
     self.build = build
     self.positions = positions
+  }
+}
+
+/// The version of tables after a request has waited for them.
+public struct ReachedVersion: Sendable {
+  public let version: TablesVersion
+  /// True if the tables are known to have all events that were acknowledged before the request.
+  public let isCurrent: Bool
+
+  public init(_ version: TablesVersion, isCurrent: Bool) {
+    self.version = version
+    self.isCurrent = isCurrent
+  }
+}
+
+extension PublishedTables {
+  /// The condition that a response reports with the rows of a version.
+  public func condition(at reached: ReachedVersion) -> TablesCondition {
+    condition(following: nil).forResponse(isCurrent: reached.isCurrent)
   }
 }
 

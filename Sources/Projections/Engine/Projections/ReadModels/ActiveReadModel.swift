@@ -175,10 +175,15 @@ final class ActiveReadModel: Sendable {
   /// Throws if the tables lack acknowledged events. Such tables would hide a client's own write, or grant a
   /// right that was revoked.
   func requireCurrent() throws(QueryError) {
-    if let cause = lifeCycle.damage, store.isPostgres { throw .outdated(partitions[0], cause: cause) }
+    try requireCommits()
     for (partition, notifier) in notifiers {
       if let cause = notifier.causeOfMissing { throw .outdated(partition, cause: cause) }
     }
+  }
+
+  /// Throws if the database server has lost commits, so that the tables are not even at their position.
+  func requireCommits() throws(QueryError) {
+    if let cause = lifeCycle.damage, store.isPostgres { throw .outdated(partitions[0], cause: cause) }
   }
 
   /// Marks the tables as damaged if the database server has lost commits, for example in a restore or a

@@ -54,31 +54,49 @@ package final class ViewReader: Sendable {
     }
   }
 
-  /// Waits until the tables have the events before `positions`, and all events that the cluster has
-  /// committed.
-  package func catchUp(with positions: [ConsistencyToken], timeout: Duration) async throws(QueryError) {
-    let partitions = tables.partitions
-    var goals = positions.filter { partitions.contains($0.partition) }
-    if let log = tables.replicated {
-      do throws(LogError) {
-        try await log.passBarrierWaitingForLeader(time: tables.time)
-        for id in partitions { goals.append(ConsistencyToken(id, next: try log.partition(id).extent().end)) }
-      } catch {
-        throw .outdated(partitions[0], cause: .log(error))
-      }
-    }
-    if let journal = tables.journal {
-      do { goals.append(try await journal.acknowledgedPosition()) } catch {
-        throw .outdated(partitions[0], cause: error.engineError)
-      }
-    }
-    let deadline = tables.time.monotonic.advanced(by: timeout)
-    for goal in goals.sorted(by: { $0.next > $1.next })
-    where await !wait(for: goal, timeout: deadline.since(min(tables.time.monotonic, deadline))) {
+  /// Waits until the tables have the events before `positions`, and for a short time until they have all acknowledged events.
+  ///
+  /// - Returns: false if the tables may lack acknowledged events.
+  package func catchUp(with positions: [ConsistencyToken], timeout: Duration) async throws(QueryError) -> Bool
+  {
+    let time = tables.time
+    let deadline = time.monotonic.advanced(by: timeout)
+    let shortDeadline = min(deadline, time.monotonic.advanced(by: Failover.waitMaximum))
+    let ends = try await acknowledgedEnds(until: shortDeadline)
+    for goal in positions where tables.partitions.contains(goal.partition) {
+      if await wait(for: goal, timeout: deadline.remaining(on: time)) { continue }
       try tables.requireCurrent()
       throw .tooEarly(goal, reached: LogOffset(tables.notifier(goal.partition).next))
     }
-    try tables.requireCurrent()
+    guard let ends, tables.partitions.allSatisfy({ tables.notifier($0).causeOfMissing == nil }) else {
+      return false
+    }
+    for end in ends where await !wait(for: end, timeout: shortDeadline.remaining(on: time)) { return false }
+    return true
+  }
+
+  /// Returns the positions after all acknowledged events; nil if the node cannot learn them in time.
+  private func acknowledgedEnds(until deadline: MonotonicInstant) async throws(QueryError)
+    -> [ConsistencyToken]?
+  {
+    let time = tables.time
+    if let log = tables.replicated {
+      let passed: Void? = await loop.attempt(for: deadline.remaining(on: time)) {
+        try await log.passBarrierWaitingForLeader(time: time)
+      }
+      if passed == nil { return nil }
+    }
+    var ends: [ConsistencyToken] = []
+    for id in tables.partitions {
+      guard let end = engine.log.durableEnd(of: id) else { return nil }
+      ends.append(ConsistencyToken(id, next: end))
+    }
+    if let journal = tables.journal {
+      do { ends.append(try await journal.acknowledgedPosition()) } catch {
+        throw .outdated(tables.partitions[0], cause: error.engineError)
+      }
+    }
+    return ends
   }
 
   // MARK: Reading
@@ -91,10 +109,13 @@ package final class ViewReader: Sendable {
   }
 
   /// Runs `body` on a snapshot of the tables.
+  ///
+  /// - Parameter acceptsOutdated: true to read tables that have failed to apply events, for a caller that reports their state.
   package func read<Output: Sendable>(
+    acceptsOutdated: Bool = false,
     _ body: @escaping @Sendable (TableReader, Snapshot) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
-    try tables.requireCurrent()
+    if acceptsOutdated { try tables.requireCommits() } else { try tables.requireCurrent() }
     while true {
       let known = tables.positions
       let (storage, readers) = try await connect()
