@@ -65,9 +65,7 @@ package final class KafkaExternalTopic: ExternalTopic {
       state.withLock { $0.looks.begun += 1 }
       do { record(.success(try await look(isFull: isFull))) } catch {
         if Task.isCancelled { throw .cancelled }
-        record(
-          (error as? KafkaClientError)?.isUnknownTopic == true
-            ? .success(ExternalTopicMetadata()) : .failure(failure(error)))
+        record(.failure(failure(error)))
       }
     }
     let current = try metadata()
@@ -85,7 +83,12 @@ package final class KafkaExternalTopic: ExternalTopic {
       try before.clients
       ?? (offsets: KafkaTopicReader(client, topic: name.text), settings: KafkaAdministrator(client))
     state.withLock { $0.clients = clients }
-    let partitions = 0..<(try await clients.offsets.partitionCount())
+    let partitions: Range<Int>
+    do { partitions = 0..<(try await clients.offsets.partitionCount()) } catch {
+      guard error.isUnknownTopic else { throw error }
+      // Only this request proves that the topic is missing. For the others, librdkafka reports an unknown partition also if no broker responds.
+      return ExternalTopicMetadata()
+    }
     guard partitions.count <= PartitionID.partitionsMaximum else {
       throw LogError.remote("it has more than \(PartitionID.partitionsMaximum) partitions")
     }
