@@ -35,7 +35,7 @@ def measure(folder, turns, count=300_000):
         for start in range(0, count, 50_000):
             node.run("log", "append", "ours", input="\n".join(events[start : start + 50_000]))
         for topic in ("theirs", "ours"):
-            (node.folder / f"{topic}.sql").write_text(f"-- @from {topic} typed by field type{ACCOUNTS}")
-            node.run("projections", "apply", f"{topic}.sql", "--accept-loss")
+            (node.folder / f"{topic}.sql").write_text(f"-- @from {topic} typed by field type expiring{ACCOUNTS}")
+            node.run("projections", "apply", f"{topic}.sql")
         external, local = map(statistics.median, zip(*[(rebuild("theirs"), rebuild("ours")) for _ in range(turns)]))
     print(f"CPU of an event: read in place {external:.2f} µs, from the log {local:.2f} µs: {external / local:.2f}x (goal: 1.5)")

@@ -209,6 +209,20 @@ extension Diagnostic {
     #expect(found == cost)
   }
 
+  @Test(arguments: ["t", "t json", "t protobuf", "t typed by field type", "t guarded"])
+  func statingThatATopicRemovesEventsKeepsTheFingerprint(source: String) throws {
+    func declare(_ words: String) throws -> Declaration {
+      try Declaration(
+        name: "shop", text: "-- @from \(source) \(words)\ncreate table a (id text primary key);")
+    }
+    for words in ["", "expiring", "compacted", "expiring compacted"] {
+      let declaration = try declare(words)
+      #expect(declaration.fingerprint == (try declare("")).fingerprint)
+      #expect(declaration.inputs[0].isExpiring == words.hasPrefix("expiring"))
+      #expect(declaration.inputs[0].isCompacted == words.hasSuffix("compacted"))
+    }
+  }
+
   @Test func anyTypeMayHaveOccurredIfTypesWereNotCounted() throws {
     let change = try declare(shop + "-- @ignore New").change(from: declare(shop), seenTypes: nil, rejected: 0)
     #expect(change == .rebuild(reason: "the handling of New has changed"))

@@ -137,7 +137,7 @@ def test_the_folders_that_were_set_aside_are_a_working_node(node):
     assert node.retrieve("/newest") == b"newest"
 
 
-COUNTER = """-- @from clicks typed by field type
+COUNTER = """-- @from clicks typed by field type compacted
 create table counts (id text not null, n integer not null, primary key (id));
 -- @on Click (id text)
 insert into counts (id, n) values (:id, 1) on conflict (id) do update set n = counts.n + 1;
@@ -154,7 +154,7 @@ def test_lost_tables_over_a_compacted_topic_stop_until_they_come_from_the_backup
 
     node = Node(folder / "node", {"backup.location": str(folder / "backups")} | new_store()).start()
     node.run("log", "topic", "create", "clicks", "--segment-bytes=4KiB", "--cleanup=compact")
-    node.run("projections", "apply", write(folder / "counter.sql", COUNTER), "--accept-loss")
+    node.run("projections", "apply", write(folder / "counter.sql", COUNTER))
     for _ in range(4):
         node.run("log", "append", "clicks", "--key=a", input=('{"type": "Click", "id": "a"' + " " * 400 + "}\n") * 10)
         node.wait_for_lines("snapshot taken", count=store == "sqlite")

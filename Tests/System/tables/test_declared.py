@@ -67,12 +67,12 @@ class Ledger:
             producer.produce(topic or self.name, event, on_delivery=lambda error, _: errors.append(error), **options)
         assert producer.flush(PATIENCE) == 0 and not any(errors)
 
-    def text(self, *directives, sql=ACCOUNTS):
-        return "".join(f"-- @{directive}\n" for directive in [f"from {self.name}", *directives]) + sql
+    def text(self, *directives, sql=ACCOUNTS, removal=""):
+        return "".join(f"-- @{directive}\n" for directive in [f"from {self.name} {removal}".strip(), *directives]) + sql
 
-    def apply(self, *directives, sql=ACCOUNTS, options=(), code=0):
-        """Returns the action, or the error."""
-        (self.node.folder / f"{self.name}.sql").write_text(self.text(*directives, sql=sql))
+    def apply(self, *directives, sql=ACCOUNTS, removal="", options=(), code=0):
+        """Returns the action, or the error. `removal` is `expiring` or `compacted`."""
+        (self.node.folder / f"{self.name}.sql").write_text(self.text(*directives, sql=sql, removal=removal))
         result = self.node.run("projections", "apply", f"{self.name}.sql", "--json", *options, code=code)
         return result.stderr if code else json.loads(result.stdout)["action"]
 
@@ -284,6 +284,8 @@ def test_a_rebuild_without_the_first_events_needs_consent(node):
     ledger.delete_before(2)
     changed = ACCOUNTS.replace("31", "37")
     assert "offsets 0 to 1 of expired-0 are deleted" in ledger.apply(sql=changed, code=65)
+    assert ledger.apply(options=["--accept-loss"]) == "none"
+    assert ledger.apply(removal="expiring", options=["--accept-loss"]) == "update"
     ledger.pay(4)
     ledger.rows(4)
     ledger.apply(sql=changed, options=["--accept-loss"])
@@ -297,7 +299,7 @@ def test_a_rebuild_without_the_first_events_needs_consent(node):
 def test_declarations_that_are_refused(node):
     first, second = Ledger(node, "ping"), Ledger(node, "pong")
     first.apply("changes accounts")
-    second.apply("from changes.ping.accounts", "changes accounts", options=["--accept-loss"])
+    second.apply("from changes.ping.accounts compacted", "changes accounts")
     assert "ping -> pong -> ping" in first.apply("from changes.pong.accounts", "changes accounts", code=65)
     assert "is reserved" in first.apply("changes accounts", "errors topic varve.access", code=65)
     assert "pong reads the changes" in node.run("projections", "drop", "ping", "--topics", code=65).stderr

@@ -70,7 +70,7 @@ def test_tombstones_are_kept_for_a_snapshot_and_for_a_stopped_projection(folder)
         compacted, plain = Ledger(node, "compacted"), Ledger(node, "plain")
         node.run("log", "topic", "alter", "compacted", "--cleanup=compact")
         for ledger in (compacted, plain):
-            ledger.apply(options=["--accept-loss"])
+            ledger.apply(removal="compacted")
             for value in (1, -1):
                 ledger.producer.produce(ledger.name, f'{{"id": "a", "v": {value}}}', key="a", headers={"ce_type": "Paid"})
             ledger.producer.flush(PATIENCE)
@@ -92,7 +92,8 @@ def test_an_older_snapshot_replaces_a_damaged_one_but_serves_no_rebuild(folder):
         ledger = Ledger(node, "older")
         node.run("log", "topic", "alter", "older", "--retention-age=3650d")
         ledger.pay(1, 2)
-        ledger.apply(options=["--accept-loss"])
+        assert "`expiring`" in ledger.apply(options=["--accept-loss"], code=65)
+        ledger.apply(removal="expiring")
         wait("a snapshot", lambda: clock.advance(3600) or snapshots(ledger))
         ledger.administer(AdminClient.delete_records, TopicPartition("older", 0, 2))
         ledger.pay(3)

@@ -67,7 +67,7 @@ def test_the_order_and_the_changes_are_protected(node):
         assert "in one partition" in node.run("log", "topic", "alter", *change.split(), code=64).stderr
     assert "publishes the changes" in node.run("log", "topic", "delete", "changes.ordered.accounts", "--yes", code=65).stderr
 
-    Ledger(node, "reader").apply("from changes.ordered.accounts", options=["--accept-loss"])
+    Ledger(node, "reader").apply("from changes.ordered.accounts compacted")
     assert "reader reads the changes" in ledger.apply(code=65)
     assert "reader reads the changes" in node.run("projections", "drop", "ordered", code=65).stderr
     assert "compacted topic" in node.run("replay", "--projection", "reader").stderr

@@ -126,7 +126,7 @@ def test_an_erasure_that_cannot_finish_is_refused(folder):
             assert "no event" in erase(node, *options, key="mistyped", code=65)
         for topic in ("varve.audit", "changes.bank.accounts"):
             assert "only the node" in erase(node, topic=topic, code=65)
-        apply(node, "sums", COPY.replace("excluded.cents", "accounts.cents + 1"), "--accept-loss")
+        apply(node, "sums", COPY.replace("excluded.cents", "accounts.cents + 1").replace("\n", " compacted\n", 1))
         assert "sums cannot be rebuilt" in erase(node, key="cem", code=65)
         node.run("projections", "drop", "sums")
         assert "has kept its tables" in erase(node, key="cem", code=65)
@@ -207,7 +207,7 @@ def test_a_follower_that_has_missed_compacted_events_takes_a_snapshot(folder):
     with Cluster(folder, fails_over=True) as cluster:
         leader, (follower, _) = cluster.start().leader(), cluster.followers()
         leader.run("log", "topic", "create", "bank", "--cleanup=compact", "--segment-bytes=4KiB")
-        apply(leader, "bank", BANK, "--accept-loss")
+        apply(leader, "bank", BANK.replace("@from bank", "@from bank compacted"))
         wait("the tables", lambda: follower.run("query", "bank", "accounts"), ignoring=AssertionError)
         follower.stop()
         # One batch fills a segment, so the first snapshot has that whole segment.

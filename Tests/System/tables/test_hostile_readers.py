@@ -31,7 +31,7 @@ create view raised as select id, salary, salary + 9223372036854775807 as total f
 -- @on * (id integer, salary integer, hidden integer)
 insert into people values (:id, :salary, :hidden) on conflict do nothing;
 """
-COPY = """-- @from {source}
+COPY = """-- @from {source} expiring compacted
 -- @changes t
 {errors}
 create table t (id text primary key);

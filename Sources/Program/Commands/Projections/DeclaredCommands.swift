@@ -35,7 +35,8 @@ struct ProjectionApplyCommand: DataCommand {
     arguments.flag(
       "accept-changes", \.acceptsChanges, "Apply the file even if rows of a guarded projection change.")
     arguments.flag(
-      "accept-loss", \.acceptsLoss, "If earlier events have been deleted, rebuild from the remaining events.")
+      "accept-loss", \.acceptsLoss,
+      "If a changed file needs new tables, build them from the events that remain.")
   }
 
   func execute(_ console: Console) async throws {

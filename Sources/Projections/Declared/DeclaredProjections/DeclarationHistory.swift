@@ -34,7 +34,8 @@ public struct DeclaredProjectionError: Error, Equatable, CustomStringConvertible
     self.init(
       loss,
       hint:
-        "`varve replay --projection \(projection) --accept-loss` continues without them; if that takes new tables, "
+        "if the tables are lost, first restore them from a backup with `varve recover`; otherwise, "
+        + "`varve replay --projection \(projection) --accept-loss` continues without those events; if that takes new tables, "
         + "these also lack the events that retention has deleted")
     isLoss = true
   }

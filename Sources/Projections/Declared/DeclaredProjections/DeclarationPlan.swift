@@ -16,8 +16,8 @@ public struct DeclarationPlan: Sendable {
 
     /// - Parameters:
     ///   - rebuilds: builds new tables even if nothing has changed.
-    ///   - acceptsLoss: builds them from the events that the topics have now, if earlier ones are gone.
-    ///   - acceptsChanges: swaps them in even if rows differ that a guard has acknowledged.
+    ///   - acceptsLoss: if new tables are needed and earlier events are gone, builds the tables from the events that remain.
+    ///   - acceptsChanges: swaps new tables in even if rows differ that a guard has acknowledged.
     public init(rebuilds: Bool = false, acceptsLoss: Bool = false, acceptsChanges: Bool = false) {
       self.rebuilds = rebuilds
       self.acceptsLoss = acceptsLoss
@@ -159,25 +159,32 @@ public struct DeclarationPlan: Sendable {
     }
   }
 
-  /// Refuses a topic that removes events which a rebuild needs, unless that was accepted for the previous revision.
+  /// Refuses a topic that removes events which a rebuild needs, unless the file says so or an earlier revision has accepted that.
   func requireLastingSources(in log: EventLog) throws {
-    if options.acceptsLoss || restored != nil { return }
+    let earlier = previous.flatMap { $0.isDropped ? nil : $0.revisions } ?? []
+    if restored != nil || earlier.contains(where: { $0.text.utf8.elementsEqual(declaration.text.utf8) }) {
+      return
+    }
     // A stored file that this release cannot parse must not prevent its correction.
     let former = try? base?.parse()
-    let accepted = former.map(log.compactedHistory) ?? []
-    if let topic = log.compactedHistory(of: declaration).first(where: { !accepted.contains($0) }) {
+    let compacted = Set(log.compactedHistory(of: declaration)).subtracting(
+      former.map(log.compactedHistory) ?? [])
+    for input in declaration.inputs where !input.isCompacted && compacted.contains(input.topic) {
       throw DeclaredProjectionError(
-        "\(topic) is compacted, so the tables of \(declaration.name) could not be rebuilt",
+        "\(input.topic) is compacted, so the tables of \(declaration.name) could not be rebuilt",
         hint:
           "only `@on *` with an upsert of whole rows by :_key, and `@on null` with their deletion, need no earlier events, unless @errors skips some; "
-          + "with --accept-loss, the file is applied anyway")
+          + "or end its @from with the word `compacted`, and back up the tables")
     }
-    for topic in declaration.topics where log.hasSource(topic) && base?.topics.contains(topic) != true {
-      guard try log.sourceSettings(of: topic).expiresEvents else { continue }
+    for input in declaration.inputs where !input.isExpiring {
+      let topic = input.topic
+      guard log.hasSource(topic), base?.topics.contains(topic) != true,
+        try log.sourceSettings(of: topic).expiresEvents
+      else { continue }
       throw DeclaredProjectionError(
         "\(topic) has a retention limit, so the tables of \(declaration.name) could not be rebuilt",
         hint:
-          "remove the limit \(log.hasTopic(topic) ? "with `varve log topic alter`" : "in Kafka"); with --accept-loss, the file is applied anyway"
+          "remove the limit \(log.hasTopic(topic) ? "with `varve log topic alter`" : "in Kafka"); or add the word `expiring` to its @from, and back up the tables"
       )
     }
   }
@@ -195,6 +202,14 @@ public struct DeclarationPlan: Sendable {
     }
     self.base = base
     keptSources = base.event.sources.filter { declaration.topics.map(\.text).contains($0.topic) }
+    // A deployment repeats its command, so not even the acceptance of a loss makes an unchanged file replace tables.
+    if !options.rebuilds, running != nil, latest.text.utf8.elementsEqual(declaration.text.utf8),
+      latest.event.descriptorSets == descriptorSets,
+      latest.event.stopsAtUnknownTypes == context.settings.stopsAtUnknownTypes
+    {
+      action = .none
+      return
+    }
     // Topics that the new file leaves out count too: after a mistyped name, there would be no way back.
     let loss =
       try inUse.flatMap { try Self.loss(of: $0.state, context.log) } ?? Self.loss(of: base, context.log)
@@ -208,19 +223,6 @@ public struct DeclarationPlan: Sendable {
         return
       }
     }
-    if options.acceptsLoss, let loss = loss ?? stop?.message {
-      action = .rebuild
-      reason = loss
-      keptSources = []
-      return
-    }
-    if !options.rebuilds, running != nil, latest.text.utf8.elementsEqual(declaration.text.utf8),
-      latest.event.descriptorSets == descriptorSets,
-      latest.event.stopsAtUnknownTypes == context.settings.stopsAtUnknownTypes
-    {
-      action = .none
-      return
-    }
     if let inUse, missingTopics.isEmpty {
       let target = try revision(by: "", context)
       if case .rebuild(let cause) = inUse.state.change(from: inUse.declaration, to: declaration, of: target) {
@@ -228,6 +230,14 @@ public struct DeclarationPlan: Sendable {
       }
     } else {
       reason = inUse == nil ? "no tables are in use yet" : "the topics have changed"
+    }
+    if options.acceptsLoss, let loss = loss ?? stop?.message,
+      try reason != nil || !Self.canContinue(running, context.log)
+    {
+      action = .rebuild
+      reason = loss
+      keptSources = []
+      return
     }
     action = reason == nil ? .update : .rebuild
     guard let reason, let loss else { return }
@@ -289,6 +299,17 @@ public struct DeclarationPlan: Sendable {
   }
 
   // MARK: Reasons why tables cannot be computed again
+
+  /// False if the tables in use are missing, or need events that are gone.
+  private static func canContinue(_ running: DeclaredProjection?, _ log: EventLog) throws -> Bool {
+    guard let status = running?.statuses.first(where: { !$0.isBuild }), let tables = status.state else {
+      return false
+    }
+    if tables.loss != nil || (status.failure as? DeclaredProjectionError)?.isLoss == true { return false }
+    if tables.orderOffset > 0 && !log.hasTopic(tables.revision.orderTopic) { return false }
+    return try tables.revision.deletedTopic(in: log) == nil
+      && !log.hasDeleted(from: tables.positions, of: tables.revision)
+  }
 
   /// The ends of the gaps ahead of tables, if new tables would lack more events than these.
   private static func gapsToPass(by tables: TablesState, _ log: EventLog) throws -> Positions {

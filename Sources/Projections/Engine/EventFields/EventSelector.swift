@@ -32,6 +32,7 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
   /// The headers that a guard adds after its handlers have run.
   static let resultHeaders = [DecidedField.header, digestHeader]
   static let capturedTopics = ["canal", "canal_separate"]
+  private static let removalWords = ["expiring", "compacted"]
 
   public var topic: TopicName
   public var format = Format.json
@@ -40,6 +41,10 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
   public internal(set) var typeField: EventPath?
   /// True if the topic takes only events that the handlers have accepted.
   public private(set) var isGuarded = false
+  /// True if the file accepts that retention deletes events of the topic.
+  public private(set) var isExpiring = false
+  /// True if the file accepts that compaction removes events which a rebuild would need.
+  public private(set) var isCompacted = false
 
   public init(_ topic: TopicName) { self.topic = topic }
 
@@ -48,7 +53,9 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
     let start = scanner.skipSpace()
     topic = try scanner.topic()
     var ahead = scanner
-    if !ahead.isAtEnd(), !ahead.take(keyword: "typed"), !ahead.take(keyword: "guarded") {
+    if !ahead.isAtEnd(),
+      !(["typed", "guarded"] + Self.removalWords).contains(where: { ahead.take(keyword: $0) })
+    {
       format = try Self.format(&scanner, schemas)
     }
     if format == .captured && !Self.capturedTopics.contains(topic.text) {
@@ -65,7 +72,11 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
       throw SourceError(
         at: start, "only the guard writes the header \(typeHeader), so it cannot have the type")
     }
-    try scanner.finish(usage: "@from TOPIC [FORMAT] [typed by header NAME | typed by field PATH] [guarded]")
+    isExpiring = scanner.take(keyword: "expiring")
+    isCompacted = scanner.take(keyword: "compacted")
+    try scanner.finish(
+      usage:
+        "@from TOPIC [FORMAT] [typed by header NAME | typed by field PATH] [guarded] [expiring] [compacted]")
   }
 
   private static func format(_ scanner: inout DirectiveScanner, _ schemas: EventSchemas) throws(SourceError)
@@ -82,6 +93,9 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
     }
     var ahead = scanner
     guard case .protobuf = format, !ahead.isAtEnd(), !ahead.take(keyword: "typed") else { return format }
+    if removalWords.contains(where: { schemas.message($0) == nil && ahead.take(keyword: $0) }) {
+      return format
+    }
     let position = scanner.skipSpace()
     let message = try scanner.name(of: "a message")
     guard schemas.message(message) != nil else { throw schemas.unknownMessage(message, at: position) }
@@ -115,7 +129,7 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
 
   public var isProtobuf: Bool { if case .protobuf = format { true } else { false } }
 
-  /// The arguments in a canonical form.
+  /// The arguments that decide on the rows, in a canonical form. They are part of a declaration's fingerprint.
   public var description: String {
     var text = EventSelector.quoted(topic.text) + (format == .json ? "" : " \(format.text)")
     if let typeField { text += " typed by field \(typeField)" }
