@@ -1,18 +1,28 @@
 """Declared projections on other programs' topics, which the nodes read in place."""
 
+import json
+
 import pytest
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions
 
 from ..cluster.test_services import values
 from ..harness import PATIENCE, Cluster, free_port, wait
+from ..harness.clock import Clock
 from ..harness.postgres import Postgres
-from ..tables.http_client import fetch
-from ..tables.test_declared import OPEN, Ledger
-from .broker import new_broker
+from ..tables.http_client import fetch, ports
+from ..tables.test_declared import OPEN, Ledger, new_node
+from .broker import KAFKA_HOME, new_broker
 from .test_engine import BAD_DATA, CONFIGURATION_ERROR, command, node_of, start
 
 EXTERNAL, LOSS = "event_log.kafka.external_topics", ["--accept-loss"]
+LATEST = """
+create table accounts (id text primary key, n integer not null);
+-- @on * (_key text as id, n integer)
+insert into accounts values (:id, :n) on conflict (id) do update set n = excluded.n;
+-- @on null (_key text as id)
+delete from accounts where id = :id;
+"""
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +58,7 @@ def test_all_nodes_have_the_same_rows_through_a_failover(request, folder, kafka,
         for codec in ("gzip", "snappy", "lz4", "zstd"):
             ledger.pay(*range(50), producer=Producer(ledger.kafka | {"compression.type": codec}))
         ledger.pay(-1)
-        ledger.apply("from own typed by field type", "errors topic bad", options=LOSS)
+        ledger.apply("from own typed by field type", "errors topic bad", removal="expiring")
         leader.run("log", "append", "own", '{"type": "Paid", "id": "a", "v": 5}')
         ledger.administer(AdminClient.create_partitions, NewPartitions(name, 2))
         producer = Producer(ledger.kafka | {"transactional.id": name})
@@ -83,7 +93,8 @@ def test_all_nodes_have_the_same_rows_through_a_failover(request, folder, kafka,
             # After a restart the follower has never seen the tables.
             leader.stop()
             leader.start()
-            ledger.stopped("--accept-loss")
+            cause = ledger.stopped("--accept-loss")["cause"]
+            assert cause.index("varve recover") < cause.index("--accept-loss")
             wait("the status", lambda: f"error: projection {name}" in leader.run("status", code=None).stdout)
     assert kafka.own_settings(name) == before
     assert f"{store}.{name}" not in producer.list_topics(timeout=PATIENCE).topics
@@ -104,7 +115,7 @@ def test_no_loss_is_silent_and_no_other_topic_is_read(folder, kafka):
     assert "has no topic absent" in ledger.apply("from absent", code=BAD_DATA)
     assert "another program's" in ledger.apply("errors topic absent", code=BAD_DATA)
     assert "retention limit" in ledger.apply(code=BAD_DATA)
-    ledger.apply(options=LOSS)
+    ledger.apply(removal="expiring")
     ledger.pay(1, -1, 2)
     ledger.stopped("Paid")
     ledger.skip(1)
@@ -137,3 +148,51 @@ def test_no_loss_is_silent_and_no_other_topic_is_read(folder, kafka):
     node.start()
     ledger.stopped("Kafka has deleted the offsets 5 to 5")
     ledger.rows(5)
+
+
+def test_compaction_stops_the_tables_that_it_may_have_overtaken(folder, kafka):
+    def put(ledger, key, value=1):
+        assert kafka.produce(ledger.name, key, value and json.dumps({"n": value})) is None
+
+    def read(ledger):
+        page = fetch(node, f"/{ledger.name}/tables/accounts", {"_wait": "30s"}, user="manager")
+        return page["state"], [row["id"] for row in page["rows"]]
+
+    def is_compacted():
+        # Only a new record closes a segment.
+        put(overtaken, "ben")
+        if not KAFKA_HOME:
+            kafka.run("log", "compact", overtaken.name)
+        consumer = Consumer(overtaken.kafka | {"group.id": "compaction"})
+        consumer.assign([TopicPartition(overtaken.name, 0, OFFSET_BEGINNING)])
+        first = consumer.poll(PATIENCE)
+        consumer.close()
+        return first.key() == b"ben"
+
+    names, clock = ["overtaken", "idle", "complete"], Clock(folder)
+    with new_node(folder, ports() | {EXTERNAL: names, "event_log.kafka.brokers": kafka.address}) as node:
+        ledgers = overtaken, idle, complete = [Ledger(node, name, brokers=kafka.address) for name in names]
+        for name in names:
+            kafka.alter(name, {"cleanup.policy": "compact", "delete.retention.ms": "1"})
+        kafka.alter(overtaken.name, {"segment.ms": "1000", "min.cleanable.dirty.ratio": "0"})
+        node.start()
+        for ledger in ledgers:
+            ledger.apply(sql=LATEST)
+            put(ledger, "anna")
+            assert read(ledger) == ("running", ["anna"])
+        node.stop()
+        put(overtaken, "anna", None)
+        put(complete, "ben")
+        wait("the compaction", is_compacted)
+        clock.control()
+        clock.advance(3600)
+        node.start(env=clock.environment)
+        assert "varve replay --projection overtaken --accept-loss" in overtaken.stopped("delete.retention.ms")["cause"]
+        assert [read(ledger) for ledger in ledgers] == [
+            ("stopped", ["anna"]),
+            ("running", ["anna"]),
+            ("running", ["anna", "ben"]),
+        ]
+        assert "error: projection overtaken" in node.run("status", code=3).stdout
+        node.run("replay", "--projection=overtaken", *LOSS)
+        assert read(overtaken) == ("running", ["ben"])

@@ -44,6 +44,8 @@ final class OrderedReader {
   var erased: [PartitionID: RecordErasure.Predicate] = [:]
   /// The topics of which the tables need every event. The leader may have compacted such a topic while this node was away.
   var historyTopics: Set<TopicName> = []
+  /// Nil for temporary tables.
+  var tombstoneWindows: TombstoneWindows?
 
   /// The end of the group of transactions that is being read.
   private var groupEnd: Positions?
@@ -137,6 +139,9 @@ final class OrderedReader {
         loss: "\(id) has lost events before offset \(offsets.upperBound)", in: revision.name)
     }
     let batch = try await queue(of: id, from: offsets.lowerBound).batch(at: 0, before: offsets.upperBound)
+    if batch?.header.lacksRecords(from: offsets.lowerBound) ?? true {
+      try tombstoneWindows?.requireOpen(atGapAfter: offsets.lowerBound, of: id, topic.metadata().settings)
+    }
     return Piece(
       partition: id, batch: batch, offsets: offsets.clamped(to: 0..<(batch?.header.nextOffset ?? .max)))
   }

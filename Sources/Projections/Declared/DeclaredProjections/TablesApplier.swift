@@ -40,6 +40,7 @@ final class TablesApplier {
   private let runner: HandlerRunner
   private lazy var guardDecoder = HandlerDecoder(declaration, isForGuard: true)
   private let publishers: [ChangePublisher]
+  private let tombstoneWindows: TombstoneWindows?
   /// While `readAhead` runs, only that task uses them.
   private let input: ThreadConfined<(reader: OrderedReader, decoder: HandlerDecoder)>
   private var readAhead: (task: Task<Void, Never>, result: LockedValue<Result<Chunk, any Error>>)?
@@ -123,6 +124,9 @@ final class TablesApplier {
       state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
       orderOffset: state.orderOffset)
     reader.external.resume(state)
+    tombstoneWindows =
+      generation == nil ? nil : TombstoneWindows(of: state, in: context.log, time: context.time)
+    reader.tombstoneWindows = tombstoneWindows
     reader.transactions.logger = counts?.logger
     if generation != nil && context.log.replica != nil && !store.isPostgres {
       reader.historyTopics = Set(declaration.topics.filter(declaration.needsHistory))
@@ -157,6 +161,7 @@ final class TablesApplier {
     watch.add(try sources + (log.hasTopic(order) ? log.sourcePartitions(of: order) : []))
     watch.appends = appends
     try await reconcileChanges()
+    try await advanceTombstoneWindows()
     let wasAhead = readAhead != nil
     var chunk = try await nextChunk()
     if chunk.positions == state.positions {
@@ -172,6 +177,19 @@ final class TablesApplier {
       try await apply(&chunk, taking: turns)
     }
     await store.loop.yield()
+  }
+
+  /// Stores the times up to which the tables have all records of their external topics, so that a restart knows how long they have been behind.
+  private func advanceTombstoneWindows() async throws {
+    guard let starts = try await tombstoneWindows?.advance(to: state.positions), !starts.isEmpty else {
+      return
+    }
+    try await store.write(orThrow: { $0 as any Error }) { tables in
+      if store.isPostgres { try await requireKnownPositions(tables) }
+      for (topic, start) in starts {
+        try tables.writer.setState(TablesState.Key.complete(topic), ByteBuffer("\(start)"))
+      }
+    }
   }
 
   /// True if the tables in use have no work before the next notification. An external topic sends none when it becomes unreadable.

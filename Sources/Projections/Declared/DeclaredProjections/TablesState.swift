@@ -17,6 +17,8 @@ public struct TablesState: Sendable {
     static let error = "error"
     static func timeline(of topic: TopicName) -> String { "timeline.\(topic)" }
     static func landmark(of partition: PartitionID) -> String { "landmark.\(partition)" }
+    /// The start of an external topic's `TombstoneWindow`.
+    static func complete(_ topic: TopicName) -> String { "complete.\(topic)" }
     static func changes(of table: String) -> String { "changes.\(table)" }
     static func compared(_ table: String) -> String { "compared.\(table)" }
     static func reached(_ revision: Revision) -> String { "revision.\(revision.number)" }
