@@ -47,8 +47,10 @@ import Testing
   private static let closingStep = 7
   private static let readingSteps = 11...14
 
-  /// Each step changes a row on a page of its own, so that a mixture of two states is the state of no step.
-  private static func rows(after step: Int) -> [Int64] { (1...steps).map { Int64($0 <= step ? $0 : 0) } }
+  /// Each row has a page of its own, and each step changes two rows, so that a mixture of two states is the state of no step.
+  private static func rows(after step: Int) -> [Int64] {
+    (1...steps + 1).map { id in Int64(id <= step + 1 ? min(id, step) : 0) }
+  }
 
   /// Returns the files after each step. The log is short, so it restarts after every few commits.
   private static func history() async throws -> [Image] {
@@ -57,12 +59,12 @@ import Testing
     let pool = try BlockingPool(name: "test", threads: 1, queueLimit: 16)
     let loop = try EventLoop.start(name: "store", pool: pool)
     var settings = SQLiteSettings()
-    settings.journalBytesMaximum = 7 * pageBytes
+    settings.journalBytesMaximum = 10 * pageBytes
     var store = try await Store.openSQLite(path, settings, on: loop)
     try await run(
       """
       CREATE TABLE items (id INTEGER PRIMARY KEY, step INTEGER, pad BLOB);
-      WITH RECURSIVE ids(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM ids WHERE id < \(steps))
+      WITH RECURSIVE ids(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM ids WHERE id <= \(steps))
       INSERT INTO items SELECT id, 0, zeroblob(3000) FROM ids
       """, in: store)
     var images = [try Image(of: path)]
@@ -76,7 +78,7 @@ import Testing
         reader = try SQLiteConnection(path: path, mode: .reader)
         try reader?.begin(.read)
       }
-      try await run("UPDATE items SET step = id WHERE id = \(step)", in: store)
+      try await run("UPDATE items SET step = \(step) WHERE id IN (\(step), \(step + 1))", in: store)
       if step == readingSteps.upperBound { try reader?.close() }
       images.append(try Image(of: path))
     }
