@@ -221,7 +221,7 @@ private func failures(of tests: String, _ text: String, from input: String = "t 
         select 1;
         insert into t values (:_index, :n);
         """)
-    declaration.schema.callersFrom = guardedFrom
+    declaration.schema.foreignOffsets = [0..<guardedFrom]
     let headers = header.map { [RecordHeader(key: DecidedField.header, value: ByteBuffer($0))] } ?? []
     let record = Record(value: ByteBuffer(#"{"lines": [{}, {}]}"#), headers: headers, timestamp: 0)
     let stored = (

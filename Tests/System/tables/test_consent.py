@@ -94,6 +94,20 @@ def test_the_former_file_returns_to_a_topic_that_was_left(node):
     bank.append(event("a", "Opened", 5), status=422)
 
 
+@ANY_STORE
+def test_decisions_outlast_a_time_without_a_guard(node):
+    numbered = "-- @from {name} guarded\ncreate table t (id text primary key, n integer not null);\n-- @on *\n"
+    numbered += "-- @decide (n integer default 0)\nselect count(*) + 1 from t;\ninsert into t values (:_key, :n);\n"
+    bank = Bank(node, "reopened", numbered)
+    bank.append(event("a", "", 0), event("b", "", 0))
+    node.run("projections", "drop", "reopened", "--tables")
+    node.run("log", "append", "reopened", "--key=forged", '--header=varve_decided={"n":7}', "{}")
+    bank.declare(numbered)
+    bank.append(event("c", "", 0))
+    node.run("replay", "--projection", "reopened")
+    assert {row["id"]: row["n"] for row in bank.get("tables/t")["rows"]} == {"a": 1, "b": 2, "forged": 0, "c": 4}
+
+
 def test_an_event_that_is_accepted_during_the_build_is_compared_too(node):
     bank = Bank(node, "late", BANK + AUDITED)
     bank.append(*(event(f"k{number}", "Opened", 5000) for number in range(500)))

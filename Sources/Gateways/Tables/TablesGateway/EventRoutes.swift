@@ -108,7 +108,7 @@ struct EventRoutes: Sendable {
       reader, schema, version throws(DatabaseError) -> Index? in
       guard let input = schema.inputs.first(where: \.isGuarded) else { return nil }
       return Index(
-        input: input, callersFrom: schema.callersFrom, tables: version,
+        input: input, foreignOffsets: schema.foreignOffsets, tables: version,
         version: try await history.version(in: reader),
         events: try await history.events(after: start, limit: limit, in: reader))
     }
@@ -144,7 +144,7 @@ struct EventRoutes: Sendable {
 
   private struct Index: Sendable {
     let input: EventInput
-    let callersFrom: Int64
+    let foreignOffsets: [Range<Int64>]
     let tables: TablesVersion
     let version: Int64
     let events: [(version: Int64, offset: Int64)]
@@ -183,6 +183,7 @@ struct EventRoutes: Sendable {
     func header(_ name: String?) -> JSONValue {
       stored.record.headers.last { $0.key == name }?.value.map(text) ?? .null
     }
+    let isForeign = index.foreignOffsets.contains { $0.contains(stored.offset) }
     // An event from before the guard need not be JSON.
     let value: JSONValue =
       stored.record.value.map { (try? JSONValue(parsing: $0.readable)) ?? text($0) } ?? .null
@@ -191,10 +192,10 @@ struct EventRoutes: Sendable {
       "version": .integer(version), "offset": .integer(stored.offset),
       "time": .string(
         Timestamp(nanoseconds: Int64(clamping: Int128(stored.timestamp) * 1_000_000)).description),
-      "caller": stored.offset < index.callersFrom ? .null : header(EventInput.callerHeader),
+      "caller": isForeign ? .null : header(EventInput.callerHeader),
       "type": header(index.input.typeHeader), "value": value,
     ]
-    guard let decided, stored.offset >= index.callersFrom, let members = event.object?.members else {
+    guard let decided, !isForeign, let members = event.object?.members else {
       return event
     }
     return .object(JSONObject(members + [.init(key: "decided", value: try JSONValue(rows: decided))]))

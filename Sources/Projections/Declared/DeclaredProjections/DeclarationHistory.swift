@@ -69,6 +69,12 @@ public struct Revision: Equatable, Sendable {
   public var milliseconds: Int64 { event.timeMs }
   /// The offset of the first event that the guard has accepted; nil if the revision has no guard.
   public var guardedFrom: Int64? { event.hasGuardedFrom ? event.guardedFrom : nil }
+  /// The offsets of a guarded topic whose events no guard has accepted.
+  var foreignOffsets: [Range<Int64>] {
+    guard event.hasForeignEvents else { return [] }
+    let bounds = event.foreignBounds.isEmpty ? [0, event.guardedFrom] : event.foreignBounds
+    return stride(from: 1, to: bounds.count, by: 2).map { bounds[$0 - 1]..<max(bounds[$0 - 1], bounds[$0]) }
+  }
 
   init(_ event: ProjectionDeclared) throws {
     guard let name = ProjectionName(event.projection), (1..<Int32.max).contains(event.revision),
@@ -94,7 +100,7 @@ public struct Revision: Equatable, Sendable {
 
   public func parse() throws -> Declaration {
     var declaration = try Declaration(name: name.text, text: text, schemas: try schemas())
-    if event.hasForeignEvents { declaration.schema.callersFrom = event.guardedFrom }
+    declaration.schema.foreignOffsets = foreignOffsets
     // The revision of a plan lacks the topics that do not exist yet.
     guard Set(declaration.topics).isSuperset(of: topics) else {
       throw DeclaredProjectionError("the stored declaration of \(name) does not match its list of topics")
@@ -134,6 +140,12 @@ public struct Revision: Equatable, Sendable {
 
 /// The declarations in a log.
 public struct DeclarationHistory: Sendable {
+  /// The state of a topic at the time when it lost its guard.
+  struct FormerGuard: Equatable, Sendable {
+    let end: Int64
+    let foreignOffsets: [Range<Int64>]
+  }
+
   public struct Entry: Equatable, Sendable {
     /// The revisions since the projection was last created, oldest first.
     public fileprivate(set) var revisions: [Revision]
@@ -151,8 +163,8 @@ public struct DeclarationHistory: Sendable {
     fileprivate var withdrawalReason = ""
     /// The offsets at which revisions have taken over the guard from their predecessors.
     fileprivate var takeovers: [Int: Int64] = [:]
-    /// The ends of the topics that have lost this projection's guard, by their IDs, if all their events had passed the guard.
-    fileprivate(set) var guardedEnds: [String: Int64] = [:]
+    /// The topics that have lost this projection's guard, by their IDs.
+    fileprivate(set) var formerGuards: [String: FormerGuard] = [:]
 
     public var latest: Revision { revisions[revisions.count - 1] }
     public var isDropped: Bool { drop != nil }
@@ -198,8 +210,8 @@ public struct DeclarationHistory: Sendable {
       guard let former, event.hasGuardedEnd, let topic = former.event.sources.first?.topicID else { return }
       if active?.guardedFrom != nil && active?.event.sources.first?.topicID == topic {
         takeovers[activated] = event.guardedEnd
-      } else if !former.event.hasForeignEvents {
-        guardedEnds[topic] = event.guardedEnd
+      } else {
+        formerGuards[topic] = FormerGuard(end: event.guardedEnd, foreignOffsets: former.foreignOffsets)
       }
     }
 
@@ -318,7 +330,7 @@ public struct DeclarationHistory: Sendable {
       entry.activated = earlier?.activated ?? 0
       entry.takeovers = earlier?.takeovers ?? [:]
       entry.erasedBefore = entries[revision.name]?.erasedBefore ?? 0
-      entry.guardedEnds = entries[revision.name]?.guardedEnds ?? [:]
+      entry.formerGuards = entries[revision.name]?.formerGuards ?? [:]
       entries[revision.name] = entry
       if !event.deadLetters.isEmpty { letterTopics[revision.name, default: []].insert(event.deadLetters) }
     } else if let event = try RejectsCopied(record), let name = ProjectionName(event.projection) {
@@ -354,8 +366,8 @@ public struct DeclarationHistory: Sendable {
       }
       entries[name]?.drop = event
       entries[name]?.lostRecords = 0
-      if let topic = entries[name]?.latest.event.sources.first?.topicID, event.guardedEnd > 0 {
-        entries[name]?.guardedEnds[topic] = event.guardedEnd
+      if let latest = entries[name]?.latest, let topic = latest.event.sources.first?.topicID, event.guardedEnd > 0 {
+        entries[name]?.formerGuards[topic] = FormerGuard(end: event.guardedEnd, foreignOffsets: latest.foreignOffsets)
       }
     } else {
       throw DeclaredProjectionError("this release does not know the event")

@@ -205,7 +205,8 @@ public struct DeclarationPlan: Sendable {
     // A deployment repeats its command, so not even the acceptance of a loss makes an unchanged file replace tables.
     if !options.rebuilds, running != nil, latest.text.utf8.elementsEqual(declaration.text.utf8),
       latest.event.descriptorSets == descriptorSets,
-      latest.event.stopsAtUnknownTypes == context.settings.stopsAtUnknownTypes
+      latest.event.stopsAtUnknownTypes == context.settings.stopsAtUnknownTypes,
+      !(options.acceptsChanges && previous?.needsConsent == true)
     {
       action = .none
       return
@@ -277,15 +278,17 @@ public struct DeclarationPlan: Sendable {
       warnings.append(
         "the events that \(guarded) has are taken as they are; its other writers are refused from now on")
     }
-    if lostTopics.isEmpty { _ = try hasForeignEvents(topic) }
+    if lostTopics.isEmpty { _ = try foreignOffsets(in: topic) }
   }
 
-  /// True if a topic has events that no guard has accepted. Throws if the rules would trust the callers of those events.
-  private func hasForeignEvents(_ topic: Topic) throws -> Bool {
-    let vouched = previous?.guardedEnds[topic.id.description]
-    guard guarding?.event.hasForeignEvents ?? (topic.partitions[0].nextOffset.value != vouched ?? 0) else {
-      return false
-    }
+  /// The offsets of a topic whose events no guard has accepted. Throws if the rules would trust the callers of those events.
+  private func foreignOffsets(in topic: Topic) throws -> [Range<Int64>] {
+    let end = topic.partitions[0].nextOffset.value
+    // A topic that has become shorter may have other events at the offsets that the guard has accepted.
+    let former = previous?.formerGuards[topic.id.description].flatMap { $0.end <= end ? $0 : nil }
+    let unguarded = (former?.foreignOffsets ?? []) + [(former?.end ?? 0)..<end]
+    let offsets = guarding?.foreignOffsets ?? unguarded.filter { !$0.isEmpty }
+    if offsets.isEmpty { return [] }
     if declaration.handlers.flatMap(\.statements).flatMap(\.parameters).contains(where: {
       $0.name == "_caller"
     }) {
@@ -295,7 +298,7 @@ public struct DeclarationPlan: Sendable {
           "choose a new topic; or, if you trust those writers, use `_header.\(EventInput.callerHeader) text as caller` in the signatures"
       )
     }
-    return true
+    return offsets
   }
 
   // MARK: Reasons why tables cannot be computed again
@@ -415,7 +418,8 @@ public struct DeclarationPlan: Sendable {
     let isComplete = !options.acceptsLoss || !keptSources.isEmpty && passedGaps.isEmpty
     event.acceptsChanges = options.acceptsChanges || isRepair || !isComplete
     if let topic = declaration.guardedTopic, context.log.hasTopic(topic) {
-      event.hasForeignEvents = try hasForeignEvents(context.log.topic(topic))
+      event.foreignBounds = try foreignOffsets(in: context.log.topic(topic)).flatMap { [$0.lowerBound, $0.upperBound] }
+      event.hasForeignEvents = !event.foreignBounds.isEmpty
       event.guardedFrom =
         try (isComplete ? guarding?.guardedFrom : nil)
         ?? context.log.partition(PartitionID(topic, 0)).nextOffset.value

@@ -405,7 +405,7 @@ public final class DeclarationRegistry: TableRegistry {
     event.projection = name.text
     event.actor = actor
     event.deletesTables = deletesTables
-    if let latest = history.entries[name]?.latest, !latest.event.hasForeignEvents, latest.guardedFrom != nil,
+    if let latest = history.entries[name]?.latest, latest.guardedFrom != nil,
       try latest.deletedTopic(in: context.log) == nil
     {
       // A repeated drop finds the topic open.

@@ -127,7 +127,7 @@ final class HandlerDecoder {
     decoder = EventDecoder(
       inputs: declaration.inputs, handlers: handlers, ignoring: declaration.ignoredTypes,
       schemas: declaration.schemas)
-    decoder.decidedFrom = declaration.schema.callersFrom
+    decoder.foreignOffsets = declaration.schema.foreignOffsets
   }
 
   /// Before the first rows of a captured topic, reads the descriptions of tables that precede them.
@@ -194,7 +194,7 @@ final class HandlerDecoder {
             output.receipts[output.events.count - 1] = nil
           }
           output.receipts[output.events.count] = (receipt, record.timestamp)
-          if isGuarded, record.offset >= decoder.decidedFrom, let header = record.header(DecidedField.header)
+          if isGuarded, !decoder.isForeign(record.offset), let header = record.header(DecidedField.header)
           {
             output.decided[output.events.count] = header
           }

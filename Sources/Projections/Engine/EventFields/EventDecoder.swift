@@ -36,8 +36,8 @@ public struct EventDecoder: ~Copyable {
     var handlerRuns = 0
   }
 
-  /// The offset from which decided values count. Before the topic had its guard, any writer could forge their header.
-  public var decidedFrom: Int64 = 0
+  /// The offsets at which decided values do not count. While the topic had no guard, any writer could forge their header.
+  public var foreignOffsets: [Range<Int64>] = []
 
   private let plan: DecodingPlan
   private let schemas: EventSchemas
@@ -62,6 +62,8 @@ public struct EventDecoder: ~Copyable {
     self.schemas = schemas
     parameters = Array(repeating: .null, count: handlers.map(\.parameters.count).max() ?? 0)
   }
+
+  public func isForeign(_ offset: Int64) -> Bool { foreignOffsets.contains { $0.contains(offset) } }
 
   /// The type of the last record, even if it was rejected; nil for a tombstone, and for an event without a type.
   public var type: String? {
@@ -312,7 +314,7 @@ public struct EventDecoder: ~Copyable {
     -> RawValue
   {
     if !current.hasParsedDecided {
-      let stored = current.offset < decidedFrom ? .missing : header(UnsafeRawBufferPointer("varve_decided"))
+      let stored = isForeign(current.offset) ? .missing : header(UnsafeRawBufferPointer("varve_decided"))
       if stored.isAbsent { decided.load(.missing) } else { try decided.load(json: stored.text) }
       current.hasParsedDecided = true
     }

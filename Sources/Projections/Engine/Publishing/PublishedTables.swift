@@ -148,8 +148,8 @@ public struct PublishedSchema: Sendable {
   public var selectors: [EventSelector] = []
   /// The values that the handlers of a guarded topic decide.
   public var decidedFields: [DecidedField] = []
-  /// The offset of a guarded topic from which the callers and the decided values in its events cannot be forged.
-  public var callersFrom: Int64 = 0
+  /// The offsets of a guarded topic from times without a guard, when any writer could forge callers and decided values.
+  public var foreignOffsets: [Range<Int64>] = []
 
   public init(_ relations: [Relation], queries: [Query] = [], changes: [String: [String]] = [:]) {
     self.relations = relations

@@ -137,9 +137,10 @@ enum EventComments {
     varve.declarations.v1.ProjectionDeclared.receipt_salt Random, and the same in all revisions. It keeps the writers of a topic from computing the receipts of others' future requests.
     varve.declarations.v1.ProjectionDeclared.accepts_changes True if the operator has accepted that the revision changes rows which a guard has acknowledged.
     varve.declarations.v1.ProjectionDeclared.erasure_id The proposed erasure whose events the revision leaves out, or 0.
+    varve.declarations.v1.ProjectionDeclared.foreign_bounds The first offset and the end of each range of events that no guard has accepted. Without it, the range ends at guarded_from.
     varve.declarations.v1.ProjectionDropped A projection was ended. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped.deletes_tables True if every node deletes its tables.
-    varve.declarations.v1.ProjectionDropped.guarded_end The end of its guarded topic, if all events of that topic have passed the guard.
+    varve.declarations.v1.ProjectionDropped.guarded_end The end of its guarded topic.
     varve.declarations.v1.RevisionActivated The owner has swapped in a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
     varve.declarations.v1.RevisionActivated.guarded_end If the former revision had a guard, the end of the events that the guard has accepted.
     varve.declarations.v1.CandidateWithdrawn The revisions after the active one are given up. If they belong to a proposed erasure, the erasure and all its revisions are given up. Stored in the topic varve.declarations.

@@ -63,6 +63,9 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   /// The proposed erasure whose events the revision leaves out, or 0.
   var erasureID: Int64 = 0
 
+  /// The first offset and the end of each range of events that no guard has accepted. Without it, the range ends at guarded_from.
+  var foreignBounds: [Int64] = []
+
   private var _guardedFrom: Int64?
 
   init() {}
@@ -85,6 +88,7 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .plain(15, .string, MemoryLayout<Self>.offset(of: \.receiptSalt)),
     .plain(16, .bool, MemoryLayout<Self>.offset(of: \.acceptsChanges)),
     .plain(17, .int64, MemoryLayout<Self>.offset(of: \.erasureID)),
+    .packed(18, .int64, MemoryLayout<Self>.offset(of: \.foreignBounds)),
   ])
 }
 
@@ -99,7 +103,7 @@ struct Varve_Declarations_V1_ProjectionDropped: Protobuf.Message {
   /// True if every node deletes its tables.
   var deletesTables: Bool = false
 
-  /// The end of its guarded topic, if all events of that topic have passed the guard.
+  /// The end of its guarded topic.
   var guardedEnd: Int64 = 0
 
   init() {}
