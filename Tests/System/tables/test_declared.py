@@ -420,6 +420,7 @@ def test_kills_lose_and_repeat_nothing(request, store, folder, seed, long):
             for number in range(60 if long else 4):
                 more()
                 node.kill()
+                assert not node.lines("rebuilding damaged read model")
                 # A power cut takes back commits of SQLite, but nothing that the log has synced.
                 tables = node.data / "projections/killed"
                 if store == "sqlite" and number == 1:
