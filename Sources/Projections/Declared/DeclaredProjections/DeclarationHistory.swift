@@ -366,8 +366,11 @@ public struct DeclarationHistory: Sendable {
       }
       entries[name]?.drop = event
       entries[name]?.lostRecords = 0
-      if let latest = entries[name]?.latest, let topic = latest.event.sources.first?.topicID, event.guardedEnd > 0 {
-        entries[name]?.formerGuards[topic] = FormerGuard(end: event.guardedEnd, foreignOffsets: latest.foreignOffsets)
+      if let latest = entries[name]?.latest, let topic = latest.event.sources.first?.topicID,
+        event.guardedEnd > 0
+      {
+        entries[name]?.formerGuards[topic] = FormerGuard(
+          end: event.guardedEnd, foreignOffsets: latest.foreignOffsets)
       }
     } else {
       throw DeclaredProjectionError("this release does not know the event")

@@ -418,7 +418,9 @@ public struct DeclarationPlan: Sendable {
     let isComplete = !options.acceptsLoss || !keptSources.isEmpty && passedGaps.isEmpty
     event.acceptsChanges = options.acceptsChanges || isRepair || !isComplete
     if let topic = declaration.guardedTopic, context.log.hasTopic(topic) {
-      event.foreignBounds = try foreignOffsets(in: context.log.topic(topic)).flatMap { [$0.lowerBound, $0.upperBound] }
+      event.foreignBounds = try foreignOffsets(in: context.log.topic(topic)).flatMap {
+        [$0.lowerBound, $0.upperBound]
+      }
       event.hasForeignEvents = !event.foreignBounds.isEmpty
       event.guardedFrom =
         try (isComplete ? guarding?.guardedFrom : nil)

@@ -61,7 +61,9 @@ public final class DeclaredProjection: Sendable {
 
     /// The tables in use, unless their rows are wrong or their revision has been replaced: its views may show rows that are hidden now.
     var served: OpenGeneration? {
-      live.tables.flatMap { $0.hasWrongRows || entry.isReplaced($0.state.revision, by: entry.activated) ? nil : $0 }
+      live.tables.flatMap {
+        $0.hasWrongRows || entry.isReplaced($0.state.revision, by: entry.activated) ? nil : $0
+      }
     }
 
     func facts(isOwner: Bool) -> ProjectionLifeCycle.Facts {

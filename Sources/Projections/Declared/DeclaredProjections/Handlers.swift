@@ -194,8 +194,7 @@ final class HandlerDecoder {
             output.receipts[output.events.count - 1] = nil
           }
           output.receipts[output.events.count] = (receipt, record.timestamp)
-          if isGuarded, !decoder.isForeign(record.offset), let header = record.header(DecidedField.header)
-          {
+          if isGuarded, !decoder.isForeign(record.offset), let header = record.header(DecidedField.header) {
             output.decided[output.events.count] = header
           }
         }
