@@ -270,8 +270,11 @@ async def members_and_keys(port, alice, bob):
     assert await a.call("epoch.begin", space=space, ucan=own, epoch=2, set_min_key_generation=True) == {"epoch": 2}
     conflict = await a.call("epoch.begin", space=space, ucan=own, epoch=2)
     assert conflict["error"] == "epoch_conflict" and conflict["current_epoch"] == 2 and conflict["rewrap_epoch"] == 2, conflict
-    stale = await a.call("push", space=space, ucan=own, changes=[change(0, b"y", dek=dek(1))])
+    # The server ends a connection soon after this refusal, so that the client pushes again.
+    outdated = await Connection.open(port, alice.token())
+    stale = await outdated.call("push", space=space, ucan=own, changes=[change(0, b"y", dek=dek(1))])
     assert stale == {"ok": False, "error": "key_generation_stale"}, stale
+    await outdated.socket.close()
     keys = await a.call("deks.get", space=space, ucan=own)
     assert keys["_chunks"] == 1 and keys["deks"][0]["id"] == record["id"] and a.chunks[0][0] == "deks.record", keys
     wrong = await a.call("deks.rewrap", space=space, ucan=own, deks=[{"id": record["id"], "dek": dek(1)}])

@@ -65,6 +65,7 @@ def test_a_revision_changes_rows_only_with_consent(node):
     ]:
         assert cause in bank.declare(text, minimum, code=65).stderr
         assert bank.balances() == {"a": -10} and statuses(bank) == [None]
+    assert "revision 6 was withdrawn, because" in node.run("projections", "list").stdout
     assert '+ id="a" owner="admin" card=NULL alias=NULL cents=-12' in bank.declare(FEE, -400, "--plan").stdout
     assert len(node.run("projections", "show", "revised", "--history", "--json").stdout.splitlines()) == 2
 
@@ -76,6 +77,10 @@ def test_a_revision_changes_rows_only_with_consent(node):
     assert "1 event rejected" in bank.declare(BANK, 0, "--accept-changes").stdout
     bank.append(event("a", "Sent", 21), status=422)
     node.run("replay", "--projection", "revised")
+    assert bank.balances() == {"a": 20}
+    node.run("projections", "drop", "revised")
+    assert "with other tables or handlers" in bank.declare(FEE, code=65).stderr
+    bank.declare()
     assert bank.balances() == {"a": 20}
     bank.declare(BANK, -400, "--accept-changes")
     assert bank.balances() == {"a": -10}
@@ -92,19 +97,20 @@ def test_the_former_file_returns_to_a_topic_that_was_left(node):
     bank.declare()
     assert bank.balances() == {"a": 5}
     bank.append(event("a", "Opened", 5), status=422)
+    bank.declare(typo, code=65)
 
 
 @ANY_STORE
-def test_decisions_outlast_a_time_without_a_guard(node):
+def test_decisions_outlast_a_time_without_a_guard_and_a_new_name(node):
     numbered = "-- @from {name} guarded\ncreate table t (id text primary key, n integer not null);\n-- @on *\n"
     numbered += "-- @decide (n integer default 0)\nselect count(*) + 1 from t;\ninsert into t values (:_key, :n);\n"
     bank = Bank(node, "reopened", numbered)
     bank.append(event("a", "", 0), event("b", "", 0))
     node.run("projections", "drop", "reopened", "--tables")
     node.run("log", "append", "reopened", "--key=forged", '--header=varve_decided={"n":7}', "{}")
-    bank.declare(numbered)
+    bank = Bank(node, "renamed", numbered.replace("{name}", "reopened"))
     bank.append(event("c", "", 0))
-    node.run("replay", "--projection", "reopened")
+    node.run("replay", "--projection", "renamed")
     assert {row["id"]: row["n"] for row in bank.get("tables/t")["rows"]} == {"a": 1, "b": 2, "forged": 0, "c": 4}
 
 
@@ -158,6 +164,7 @@ def test_a_blocked_swap_stops_neither_writers_nor_readers(node, postgres):
     with psycopg.connect(postgres.address, autocommit=True, application_name="notebook") as reader:
         reader.execute(f"create view report as select alias from {accounts}")
         assert "public.report" in bank.declare(renamed, code=None).stderr and serves()
+        assert "public.report" in node.run("projections", "drop", "blocked", "--tables", code=65).stderr
         bank.declare()
         assert statuses(bank) == [None] and serves()
 

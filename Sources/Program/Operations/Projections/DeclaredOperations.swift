@@ -273,7 +273,10 @@ package enum DeclaredOperations {
     var fileErrors = folder?.errors ?? [:]
     for latest in await stored.declared(call) {
       let projection = running?.catalogue[latest.name]
-      var warnings = [projection?.warning, fileErrors.removeValue(forKey: latest.name.text)].compactMap { $0 }
+      let notice = running?.catalogue.history.entries[latest.name]?.withdrawalNotice(
+        at: call.node.loop.time.wall)
+      var warnings = [projection?.warning, notice, fileErrors.removeValue(forKey: latest.name.text)]
+        .compactMap { $0 }
       let statuses = if let projection { projection.statuses } else { [await stored.status(of: latest.name)] }
       for status in statuses {
         let details = DeclaredAPI.Details(

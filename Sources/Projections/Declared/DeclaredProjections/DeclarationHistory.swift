@@ -5,6 +5,7 @@ public import EventLog
 public import Projections
 import Protobuf
 import Publishing
+public import Runtime
 
 typealias CandidateWithdrawn = Varve_Declarations_V1_CandidateWithdrawn
 typealias ErasureProposed = Varve_Declarations_V1_ErasureProposed
@@ -75,6 +76,12 @@ public struct Revision: Equatable, Sendable {
     let bounds = event.foreignBounds.isEmpty ? [0, event.guardedFrom] : event.foreignBounds
     return stride(from: 1, to: bounds.count, by: 2).map { bounds[$0 - 1]..<max(bounds[$0 - 1], bounds[$0]) }
   }
+  var guardedTopicID: String? { event.hasGuardedFrom ? event.sources.first?.topicID : nil }
+
+  /// True if a guard has accepted the event at an offset, so that `@errors` does not apply to the event.
+  func isAccepted(_ offset: Int64) -> Bool {
+    offset >= guardedFrom ?? .max && !foreignOffsets.contains { $0.contains(offset) }
+  }
 
   init(_ event: ProjectionDeclared) throws {
     guard let name = ProjectionName(event.projection), (1..<Int32.max).contains(event.revision),
@@ -140,10 +147,16 @@ public struct Revision: Equatable, Sendable {
 
 /// The declarations in a log.
 public struct DeclarationHistory: Sendable {
-  /// The state of a topic at the time when it lost its guard.
-  struct FormerGuard: Equatable, Sendable {
+  /// The last revision that has guarded a topic, and the end of the topic at that time. A later guard of any name continues from here.
+  struct FormerGuard: Sendable {
+    let revision: Revision
     let end: Int64
-    let foreignOffsets: [Range<Int64>]
+  }
+
+  struct Withdrawal: Equatable, Sendable {
+    let revision: Revision
+    let reason: String
+    let milliseconds: Int64
   }
 
   public struct Entry: Equatable, Sendable {
@@ -158,13 +171,10 @@ public struct DeclarationHistory: Sendable {
     fileprivate(set) var activated = 0
     /// The tables of revisions before this one may have rows from erased events.
     fileprivate(set) var erasedBefore = 0
-    /// The revision that was withdrawn since the last declaration, and the reason.
-    fileprivate(set) var withdrawn: Revision?
-    fileprivate var withdrawalReason = ""
-    /// The offsets at which revisions have taken over the guard from their predecessors.
-    fileprivate var takeovers: [Int: Int64] = [:]
-    /// The topics that have lost this projection's guard, by their IDs.
-    fileprivate(set) var formerGuards: [String: FormerGuard] = [:]
+    /// The revision that was withdrawn since the last declaration.
+    fileprivate(set) var withdrawal: Withdrawal?
+    /// The ends that the guarded topic had when revisions were activated, by their numbers.
+    fileprivate var firstDecisions: [Int: Int64] = [:]
 
     public var latest: Revision { revisions[revisions.count - 1] }
     public var isDropped: Bool { drop != nil }
@@ -181,19 +191,30 @@ public struct DeclarationHistory: Sendable {
 
     /// The offset from which a revision's own guard has accepted the events; nil for a candidate.
     func firstDecision(of revision: Revision) -> Int64? {
-      revision.number > activated ? nil : takeovers[revision.number] ?? revision.guardedFrom
+      revision.number > activated ? nil : firstDecisions[revision.number] ?? revision.guardedFrom
     }
 
-    /// The reason why a revision was withdrawn; nil if it was not.
-    func withdrawal(of revision: Revision) -> String? {
+    /// Nil unless a revision was withdrawn.
+    func withdrawal(of revision: Revision) -> RevisionWithdrawn? {
       if revisions.contains(where: { $0.number == revision.number }) { return nil }
-      return withdrawn == revision ? withdrawalReason : "revision \(revision.number) was withdrawn"
+      let known = withdrawal?.revision == revision ? withdrawal?.reason : nil
+      return RevisionWithdrawn(reason: known ?? "revision \(revision.number) was withdrawn")
     }
 
-    /// The reason why the last revision with a text was withdrawn, unless another revision has followed.
+    /// Nil unless the last revision had a text and was withdrawn.
     public func withdrawal(ofText text: String) -> RevisionWithdrawn? {
-      withdrawn?.text == text && withdrawn?.event.erasureID == 0
-        ? RevisionWithdrawn(reason: withdrawalReason) : nil
+      guard let revision = withdrawal?.revision, revision.text == text, revision.event.erasureID == 0 else {
+        return nil
+      }
+      return withdrawal(of: revision)
+    }
+
+    /// A message for a week after a withdrawal, because the command may have ended before the withdrawal.
+    public func withdrawalNotice(at time: Timestamp) -> String? {
+      guard let withdrawal, time.milliseconds &- withdrawal.milliseconds < 7 * 86_400_000 else { return nil }
+      let subject =
+        withdrawal.revision.event.erasureID == 0 ? "revision \(withdrawal.revision.number)" : "an erasure"
+      return "\(subject) was withdrawn, because \(withdrawal.reason)"
     }
 
     func removal(of revision: Int) -> DeclaredProjectionError {
@@ -204,22 +225,10 @@ public struct DeclarationHistory: Sendable {
       )
     }
 
-    fileprivate mutating func activate(_ event: RevisionActivated) {
-      let former = active
-      activated = Int(event.revision)
-      guard let former, event.hasGuardedEnd, let topic = former.event.sources.first?.topicID else { return }
-      if active?.guardedFrom != nil && active?.event.sources.first?.topicID == topic {
-        takeovers[activated] = event.guardedEnd
-      } else {
-        formerGuards[topic] = FormerGuard(end: event.guardedEnd, foreignOffsets: former.foreignOffsets)
-      }
-    }
-
     /// Forgets the revisions after the active one.
-    fileprivate mutating func withdraw(because reason: String) {
+    fileprivate mutating func withdraw(because reason: String, at time: Int64) {
       guard active != nil, latest.number > activated else { return }
-      withdrawn = latest
-      withdrawalReason = reason
+      withdrawal = Withdrawal(revision: latest, reason: reason, milliseconds: time)
       revisions.removeAll { $0.number > activated }
     }
 
@@ -243,6 +252,8 @@ public struct DeclarationHistory: Sendable {
   /// The erasure for which candidates are being built, and the last proposal that was given up.
   private(set) var proposal: ErasureStep?
   private(set) var withdrawnProposal: (id: Int64, cause: RevisionWithdrawn)?
+  /// By the IDs of the topics.
+  private(set) var formerGuards: [String: FormerGuard] = [:]
   /// The topics to which each projection has ever sent rejected events.
   private(set) var letterTopics: [ProjectionName: Set<String>] = [:]
   /// The IDs of the receipts whose events were erased, with the times until which retries are refused.
@@ -289,7 +300,7 @@ public struct DeclarationHistory: Sendable {
 
   /// The number of a projection's next revision, which no lost one can have had.
   func nextNumber(of name: ProjectionName) -> Int {
-    (entries[name].map { max(($0.withdrawn ?? $0.latest).number + $0.lostRecords, $0.activated) }
+    (entries[name].map { max(($0.withdrawal?.revision ?? $0.latest).number + $0.lostRecords, $0.activated) }
       ?? lostRecords) + 1
   }
 
@@ -328,9 +339,8 @@ public struct DeclarationHistory: Sendable {
       let topics = Set(revision.topics).union(entries[revision.name]?.allTopics ?? [])
       var entry = Entry(revisions: (earlier?.revisions ?? []) + [revision], allTopics: topics)
       entry.activated = earlier?.activated ?? 0
-      entry.takeovers = earlier?.takeovers ?? [:]
+      entry.firstDecisions = earlier?.firstDecisions ?? [:]
       entry.erasedBefore = entries[revision.name]?.erasedBefore ?? 0
-      entry.formerGuards = entries[revision.name]?.formerGuards ?? [:]
       entries[revision.name] = entry
       if !event.deadLetters.isEmpty { letterTopics[revision.name, default: []].insert(event.deadLetters) }
     } else if let event = try RejectsCopied(record), let name = ProjectionName(event.projection) {
@@ -354,32 +364,40 @@ public struct DeclarationHistory: Sendable {
       proposal = event.step
     } else if let event = try CandidateWithdrawn(record) {
       if let name = ProjectionName(event.projection), entries[name]?.awaitsErasure == false {
-        entries[name]?.withdraw(because: event.reason)
+        entries[name]?.withdraw(because: event.reason, at: time)
       } else {
-        withdrawProposal(RevisionWithdrawn(reason: event.reason, lacksConsent: !event.projection.isEmpty))
+        withdrawProposal(
+          RevisionWithdrawn(reason: event.reason, lacksConsent: !event.projection.isEmpty), at: time)
       }
     } else if let event = try RevisionActivated(record), let name = ProjectionName(event.projection) {
-      entries[name]?.activate(event)
+      if event.hasGuardedEnd { recordEnd(ofGuard: entries[name]?.active, at: event.guardedEnd) }
+      if event.hasFirstDecision { entries[name]?.firstDecisions[Int(event.revision)] = event.firstDecision }
+      entries[name]?.activated = Int(event.revision)
     } else if let event = try ProjectionDropped(record), let name = ProjectionName(event.projection) {
       if proposal?.projections.contains(name.text) == true {
-        withdrawProposal(RevisionWithdrawn(reason: "\(name) was dropped meanwhile", lacksConsent: false))
+        withdrawProposal(
+          RevisionWithdrawn(reason: "\(name) was dropped meanwhile", lacksConsent: false), at: time)
+      }
+      if let entry = entries[name], !entry.isDropped, event.guardedEnd > 0 {
+        recordEnd(ofGuard: entry.active ?? entry.latest, at: event.guardedEnd)
       }
       entries[name]?.drop = event
       entries[name]?.lostRecords = 0
-      if let latest = entries[name]?.latest, let topic = latest.event.sources.first?.topicID,
-        event.guardedEnd > 0
-      {
-        entries[name]?.formerGuards[topic] = FormerGuard(
-          end: event.guardedEnd, foreignOffsets: latest.foreignOffsets)
-      }
     } else {
       throw DeclaredProjectionError("this release does not know the event")
     }
   }
 
-  private mutating func withdrawProposal(_ cause: RevisionWithdrawn) {
+  private mutating func recordEnd(ofGuard revision: Revision?, at end: Int64) {
+    guard let revision, let topic = revision.guardedTopicID else { return }
+    formerGuards[topic] = FormerGuard(revision: revision, end: end)
+  }
+
+  private mutating func withdrawProposal(_ cause: RevisionWithdrawn, at time: Int64) {
     if let id = proposal.take()?.id { withdrawnProposal = (id, cause) }
-    for (name, entry) in entries where entry.awaitsErasure { entries[name]?.withdraw(because: cause.reason) }
+    for (name, entry) in entries where entry.awaitsErasure {
+      entries[name]?.withdraw(because: cause.reason, at: time)
+    }
   }
 }
 

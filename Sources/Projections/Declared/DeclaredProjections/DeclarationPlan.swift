@@ -40,8 +40,8 @@ public struct DeclarationPlan: Sendable {
   /// The sources of the projection's tables, if the log has lost their revision.
   public let lostTopics: [TopicName]
 
-  /// The guarded topic with accepted events that the file no longer guards.
-  private(set) var leftTopic: TopicName?
+  /// The reason why the file needs consent whatever rows it gives: it ends the guard of a topic, or resumes a guard with other rules.
+  private(set) var changeOfGuard: String?
   let declaration: Declaration
   let options: Options
   let previous: DeclarationHistory.Entry?
@@ -57,6 +57,8 @@ public struct DeclarationPlan: Sendable {
   private var restored: Revision?
   /// The latest revision with a guard, if the projection has guarded the same topic without a break.
   private var guarding: Revision?
+  /// The last guard of the topic, if the file gives the topic a guard again.
+  private var resumed: DeclarationHistory.FormerGuard?
   /// True for a replay that only restores the rows which the log has acknowledged.
   private var isRepair = false
 
@@ -101,7 +103,7 @@ public struct DeclarationPlan: Sendable {
     if options.rebuilds, let previous {
       let stop = running?.live?.state.failure?.offset.value ?? -1
       // A replay would pass the accepted event at which the tables have stopped.
-      isRepair = !previous.needsConsent && stop < previous.latest.guardedFrom ?? .max
+      isRepair = !previous.needsConsent && !previous.latest.isAccepted(stop)
     }
     let unpublished = (running?.schema.changes ?? [:]).keys.filter { declaration.schema.changes[$0] == nil }
     try history.requireNoReader(
@@ -125,7 +127,8 @@ public struct DeclarationPlan: Sendable {
         throw DeclaredProjectionError(
           "there is no topic \(topic)", hint: "start the feature or the projection that writes it first")
       }
-      warnings.append("there is no topic \(topic) yet, so it is created, and keeps all its events")
+      warnings.append(
+        "there is no topic \(topic) yet; applying the file creates the topic, which keeps all its events")
     }
     if let lost, !options.rebuilds, lost.text.utf8.elementsEqual(declaration.text.utf8) {
       action = .update
@@ -251,9 +254,10 @@ public struct DeclarationPlan: Sendable {
     let log = context.log
     let name = declaration.name.text
     for topic in log.topics where topic.settings.guardedBy == name && topic.name != declaration.guardedTopic {
-      warnings.append("\(topic.name) loses its guard, and takes any event from any writer")
-      guard let active = previous?.active, active.topics == [topic.name] else { continue }
-      if try !active.acceptedEnd(in: log).isEmpty { leftTopic = topic.name }
+      warnings.append("\(topic.name) would lose its guard, and take any event from any writer")
+      guard previous?.active?.guardedTopicID == topic.id.description, topic.partitions[0].nextOffset > .zero
+      else { continue }
+      changeOfGuard = "the file leaves the guarded topic \(topic.name), which has events"
     }
     guard let guarded = declaration.guardedTopic else { return }
     if context.isWrittenByNode(guarded) || context.settings.reserved.restrictedTopics.contains(guarded.text) {
@@ -278,15 +282,27 @@ public struct DeclarationPlan: Sendable {
       warnings.append(
         "the events that \(guarded) has are taken as they are; its other writers are refused from now on")
     }
+    if previous?.isDropped != false || previous?.active?.guardedTopicID != topic.id.description {
+      resume(context.history.withLock { $0.formerGuards[topic.id.description] }, of: topic)
+    }
     if lostTopics.isEmpty { _ = try foreignOffsets(in: topic) }
+  }
+
+  /// No tables in use have the rows that the former guard has acknowledged, so the rules for rows are compared instead.
+  private mutating func resume(_ former: DeclarationHistory.FormerGuard?, of topic: Topic) {
+    // A topic that has become shorter may have other events at the offsets that the guard has accepted.
+    guard let former, former.end > 0, former.end <= topic.partitions[0].nextOffset.value else { return }
+    resumed = former
+    // A stored file that this release cannot parse counts as different.
+    if (try? former.revision.parse())?.rowsFingerprint == declaration.rowsFingerprint { return }
+    changeOfGuard =
+      "the guard of \(former.revision.name) has accepted events of \(topic.name) with other tables or handlers"
   }
 
   /// The offsets of a topic whose events no guard has accepted. Throws if the rules would trust the callers of those events.
   private func foreignOffsets(in topic: Topic) throws -> [Range<Int64>] {
     let end = topic.partitions[0].nextOffset.value
-    // A topic that has become shorter may have other events at the offsets that the guard has accepted.
-    let former = previous?.formerGuards[topic.id.description].flatMap { $0.end <= end ? $0 : nil }
-    let unguarded = (former?.foreignOffsets ?? []) + [(former?.end ?? 0)..<end]
+    let unguarded = (resumed?.revision.foreignOffsets ?? []) + [(resumed?.end ?? 0)..<end]
     let offsets = guarding?.foreignOffsets ?? unguarded.filter { !$0.isEmpty }
     if offsets.isEmpty { return [] }
     if declaration.handlers.flatMap(\.statements).flatMap(\.parameters).contains(where: {
@@ -423,7 +439,7 @@ public struct DeclarationPlan: Sendable {
       }
       event.hasForeignEvents = !event.foreignBounds.isEmpty
       event.guardedFrom =
-        try (isComplete ? guarding?.guardedFrom : nil)
+        try (isComplete ? (guarding ?? resumed?.revision)?.guardedFrom : nil)
         ?? context.log.partition(PartitionID(topic, 0)).nextOffset.value
     }
     // No revision returns to tables with erased events.

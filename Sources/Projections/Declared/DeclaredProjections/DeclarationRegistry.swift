@@ -237,7 +237,7 @@ public final class DeclarationRegistry: TableRegistry {
     guard plan.action == .create || plan.action == .rebuild else { return nil }
     let trial = Trial(try plan.revision(by: "", context), beside: self[plan.declaration.name]?.live, context)
     var changes = try await trial.changes()
-    if plan.leftTopic != nil { changes.needsConsent = true }
+    if plan.changeOfGuard != nil { changes.needsConsent = true }
     return changes
   }
 
@@ -262,8 +262,8 @@ public final class DeclarationRegistry: TableRegistry {
   /// Stores a declaration, unless the projection was changed since the plan was made. Its tables follow in the background.
   public func apply(_ plan: DeclarationPlan, by actor: String) async throws -> Revision {
     if plan.action == .none, let previous = plan.previous { return previous.latest }
-    if let topic = plan.leftTopic, !plan.options.acceptsChanges {
-      throw RevisionWithdrawn(reason: "the file leaves the guarded topic \(topic), which has events")
+    if let reason = plan.changeOfGuard, !plan.options.acceptsChanges {
+      throw RevisionWithdrawn(reason: reason)
     }
     let declaration = plan.declaration
     let log = context.log
@@ -343,14 +343,14 @@ public final class DeclarationRegistry: TableRegistry {
       var event = RevisionActivated()
       event.projection = projection.name.text
       event.revision = state.entry.latest.event.revision
-      if let former = state.entry.active, former.guardedFrom != nil,
-        try former.deletedTopic(in: context.log) == nil
-      {
-        event.guardedEnd = try former.partitions(in: context.log)[0].nextOffset.value
-      }
+      if let end = try state.entry.active?.guardedEnd(in: context.log) { event.guardedEnd = end }
+      if let end = try state.entry.latest.guardedEnd(in: context.log) { event.firstDecision = end }
       records.append(try event.record(of: projection.name))
     }
     try await append(records)
+    if step == .withdraw {
+      projection.counts.logger.warning("candidate withdrawn", ["cause": .string(state.refusal)])
+    }
     try await setGuards()
   }
 
@@ -405,14 +405,11 @@ public final class DeclarationRegistry: TableRegistry {
     event.projection = name.text
     event.actor = actor
     event.deletesTables = deletesTables
-    if let latest = history.entries[name]?.latest, latest.guardedFrom != nil,
-      try latest.deletedTopic(in: context.log) == nil
-    {
-      // A repeated drop finds the topic open.
-      event.guardedEnd =
-        try history.entries[name]?.drop?.guardedEnd ?? latest.partitions(in: context.log).first?.nextOffset
-        .value ?? 0
+    if let entry = history.entries[name], !entry.isDropped {
+      event.guardedEnd = try (entry.active ?? entry.latest).guardedEnd(in: context.log) ?? 0
     }
+    // Readers in PostgreSQL can block this, and the projection then has to go on.
+    if deletesTables, try await context.engine.claimTables() { try await context.models.unpublish(name) }
     try await append([try event.record(of: name)])
     try await setGuards()
     for topic in topics { try await context.log.deleteTopic(topic) }

@@ -426,8 +426,8 @@ extension DeclaredProjection {
           failure = nil
         }
         if let failure { outcome = .failure(failure) }
-        if let reason = state.entry.withdrawal(of: revision) {
-          outcome = .failure(RevisionWithdrawn(reason: reason))
+        if let withdrawal = state.entry.withdrawal(of: revision) {
+          outcome = .failure(withdrawal)
         }
         return outcome != nil
       }

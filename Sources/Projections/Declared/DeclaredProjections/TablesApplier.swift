@@ -299,8 +299,8 @@ final class TablesApplier {
 
   /// An event that a guard has accepted must not be left out without a trace.
   private func rejectUnknownAcceptedEvents(in decoded: inout DecodedEvents) {
-    guard let guardedFrom = state.revision.guardedFrom else { return }
-    for (index, event) in decoded.events.enumerated() where event.isUnknown && event.offset >= guardedFrom {
+    for (index, event) in decoded.events.enumerated()
+    where event.isUnknown && state.revision.isAccepted(event.offset) {
       decoded.faults[index] = .init(kind: "unknown", cause: "no handler takes this type")
     }
   }
@@ -379,7 +379,6 @@ final class TablesApplier {
     index: Int, event: RejectedEvent
   )? {
     let stopsAtUnknown = state.revision.event.stopsAtUnknownTypes
-    let guardedFrom = state.revision.guardedFrom ?? .max
     if decoded.faults.isEmpty && !stopsAtUnknown { return nil }
     let decidedFrom = context.history.withLock {
       $0.entries[declaration.name]?.firstDecision(of: state.revision)
@@ -389,11 +388,11 @@ final class TablesApplier {
     for index in range where decoded.events[index].runs.isEmpty {
       let offset = decoded.events[index].offset
       var cause = "no handler takes this type, and projections.unknown_types is stop"
-      if offset >= guardedFrom {
+      if decoded.faults[index] != nil { rejected += 1 }
+      if state.revision.isAccepted(offset) {
         guard let fault = decoded.faults[index], offset >= decidedFrom ?? .max else { continue }
         cause = "\(fault.explanation), but the guard has accepted the event"
       } else if let fault = decoded.faults[index] {
-        rejected += 1
         if rejected <= maximum { continue }
         cause = fault.explanation + (maximum > 0 ? "; @errors allows no more than \(maximum)" : "")
       } else if !stopsAtUnknown || !decoded.events[index].isUnknown {
@@ -562,7 +561,7 @@ final class TablesApplier {
     try generation?.recordCommit(state)
     // The event has fitted the guard's tables, so one of the two copies is wrong.
     if let generation, isFirstStop, runner.writer.hashesRows,
-      event.offset >= state.revision.guardedFrom ?? .max
+      state.revision.isAccepted(event.offset)
     {
       try context.noteDivergence(of: generation.generation, isInUse: counts != nil, at: event.offset)
     }

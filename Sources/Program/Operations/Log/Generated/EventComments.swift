@@ -143,6 +143,7 @@ enum EventComments {
     varve.declarations.v1.ProjectionDropped.guarded_end The end of its guarded topic.
     varve.declarations.v1.RevisionActivated The owner has swapped in a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
     varve.declarations.v1.RevisionActivated.guarded_end If the former revision had a guard, the end of the events that the guard has accepted.
+    varve.declarations.v1.RevisionActivated.first_decision If the revision has a guard, the offset of the first event that this guard decides.
     varve.declarations.v1.CandidateWithdrawn The revisions after the active one are given up. If they belong to a proposed erasure, the erasure and all its revisions are given up. Stored in the topic varve.declarations.
     varve.declarations.v1.CandidateWithdrawn.projection Empty if the event concerns only the proposed erasure.
     varve.declarations.v1.CandidateWithdrawn.reason It has no value of a row.

@@ -48,7 +48,7 @@ extension DecodedEvents {
       else { return nil }
       let first = last + 1 - digest.count
       let offsets = events[first].offset..<events[last].offset + 1
-      guard offsets.count == digest.count, offsets.lowerBound >= revision.guardedFrom ?? .max else {
+      guard offsets.count == digest.count, revision.isAccepted(events[last].offset) else {
         return nil
       }
       let own = BatchDigest(rowHashes[first...last].reduce(0, &+), of: offsets, in: revision)

@@ -22,6 +22,12 @@ extension DeclaredProjection {
 }
 
 extension Revision {
+  /// The end of the guarded topic; nil if there is no such topic.
+  func guardedEnd(in log: EventLog) throws -> Int64? {
+    guard guardedFrom != nil, try deletedTopic(in: log) == nil else { return nil }
+    return try partitions(in: log).first?.nextOffset.value
+  }
+
   /// The position after the events that the guard has accepted; empty if there are none.
   func acceptedEnd(in log: EventLog) throws -> Positions {
     guard let guardedFrom, let partition = try partitions(in: log).first,

@@ -132,7 +132,16 @@ struct Varve_Declarations_V1_RevisionActivated: Protobuf.Message {
   var hasGuardedEnd: Bool { self._guardedEnd != nil }
   mutating func clearGuardedEnd() { self._guardedEnd = nil }
 
+  /// If the revision has a guard, the offset of the first event that this guard decides.
+  var firstDecision: Int64 {
+    get { self._firstDecision ?? 0 }
+    set { self._firstDecision = newValue }
+  }
+  var hasFirstDecision: Bool { self._firstDecision != nil }
+  mutating func clearFirstDecision() { self._firstDecision = nil }
+
   private var _guardedEnd: Int64?
+  private var _firstDecision: Int64?
 
   init() {}
 
@@ -140,6 +149,7 @@ struct Varve_Declarations_V1_RevisionActivated: Protobuf.Message {
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
     .plain(2, .int32, MemoryLayout<Self>.offset(of: \.revision)),
     .optional(3, .int64, MemoryLayout<Self>.offset(of: \._guardedEnd)),
+    .optional(4, .int64, MemoryLayout<Self>.offset(of: \._firstDecision)),
   ])
 }
 

@@ -46,6 +46,12 @@ struct TablesObserver: Sendable {
         }
         due = context.time.tick(in: Self.stateInterval)
       }
+      // The owner makes the next generation current just after its activation, and may delete the former one at once.
+      if projection.state.withLock({ $0.live.tables != nil && $0.served == nil }) {
+        try await context.time.sleep(for: backoff.next())
+        due = context.time.monotonic
+        continue
+      }
       watch.add(try live?.state.revision.partitions(in: context.log) ?? [])
       guard let live, try !live.state.positions.reaches(live.state.revision.ends(in: context.log)) else {
         projection.noteProgress()

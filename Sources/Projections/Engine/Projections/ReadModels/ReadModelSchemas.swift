@@ -339,11 +339,17 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   {
     let schema = schema(of: generation.projection)
     let role = settings.readerRole
-    do {
-      try await write { tables throws(DatabaseError) in
-        try await tables.publish(relations, of: "\(schema)_\(generation.number)", in: schema, to: role)
-      }
-    } catch .database(.busy) {
+    try await changeViews(in: schema) { tables throws(DatabaseError) in
+      try await tables.publish(relations, of: "\(schema)_\(generation.number)", in: schema, to: role)
+    }
+  }
+
+  private func changeViews(
+    in schema: String, _ body: @escaping @Sendable (Tables) async throws(DatabaseError) -> Void
+  )
+    async throws(EngineError)
+  {
+    do { try await write(body) } catch .database(.busy) {
       let sessions = try await sessions(reading: schema).joined(separator: ", ")
       let readers = sessions.isEmpty ? "" : ", which an open transaction has read (\(sessions)),"
       throw .database(.busy(target: "a view in the schema \(schema)\(readers)"))
@@ -370,7 +376,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   public func unpublish(_ projection: ProjectionName) async throws(EngineError) {
     let schema = schema(of: projection)
     // The schema remains, as it may contain objects that users have created.
-    try await write { tables throws(DatabaseError) in
+    try await changeViews(in: schema) { tables throws(DatabaseError) in
       try await tables.publish([], of: schema, in: schema, to: nil)
     }
   }
