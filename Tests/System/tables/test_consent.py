@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from ..admin.api import principals
-from ..harness import Node, wait
+from ..harness import Node, run, wait
 from ..harness.postgres import Postgres
 from .bank import BANK, Bank, event
 from .http_client import ports
@@ -105,13 +105,43 @@ def test_decisions_outlast_a_time_without_a_guard_and_a_new_name(node):
     numbered = "-- @from {name} guarded\ncreate table t (id text primary key, n integer not null);\n-- @on *\n"
     numbered += "-- @decide (n integer default 0)\nselect count(*) + 1 from t;\ninsert into t values (:_key, :n);\n"
     bank = Bank(node, "reopened", numbered)
-    bank.append(event("a", "", 0), event("b", "", 0))
+    bank.append(event("a", "", 0), event("b", "", 0), key="once")
     node.run("projections", "drop", "reopened", "--tables")
     node.run("log", "append", "reopened", "--key=forged", '--header=varve_decided={"n":7}', "{}")
     bank = Bank(node, "renamed", numbered.replace("{name}", "reopened"))
+    assert bank.append(event("a", "", 0), event("b", "", 0), key="once")["repeated"]
     bank.append(event("c", "", 0))
     node.run("replay", "--projection", "renamed")
     assert {row["id"]: row["n"] for row in bank.get("tables/t")["rows"]} == {"a": 1, "b": 2, "forged": 0, "c": 4}
+
+
+@ANY_STORE
+def test_an_accepted_loss_is_no_consent_to_other_rules(node):
+    bank = Bank(node, "lossy")
+    node.run("log", "topic", "alter", "lossy", "--segment-bytes=4KiB")
+    for key in "ab":
+        bank.append(event(key, "Opened", 9, pad="x" * 3000), event(key, "Sent", 1))
+    node.run("log", "topic", "alter", "lossy", "--retention-bytes=1", "--accept-loss")
+    node.run("log", "retention", "lossy", "--force")
+    assert "nothing was changed" in bank.declare(FEE, 0, "--accept-loss", code=65).stderr
+    assert bank.balances() == {"a": 8, "b": 8}
+    node.run("projections", "drop", "lossy", "--tables")
+    assert "are deleted" in bank.declare(BANK.replace("guarded", "guarded expiring"), code=65).stderr
+
+
+@pytest.mark.needs("root")
+def test_a_candidate_that_fills_the_disk_is_deleted(folder):
+    with Node(folder, ports() | SETTINGS).start() as node:
+        disk = node.data / "projections/full"
+        disk.mkdir(parents=True)
+        run(["mount", "-t", "tmpfs", "-o", "size=8m,mode=700", "tmpfs", disk])
+        bank = Bank(node, "full")
+        bank.append(*(event(str(number), "Opened", 1) for number in range(1000)))
+        padded = BANK + "create table pads (id text primary key, pad text);\n-- @on Opened\n"
+        padded += f"insert into pads values (:_key, '{'x' * 20_000}');"
+        assert "full" in bank.declare(padded, code=74).stderr
+        bank.append(*(event(str(number), "Received", 1) for number in range(1000)))
+        assert bank.get("queries/total")["rows"][0]["cents"] == 2000
 
 
 def test_an_event_that_is_accepted_during_the_build_is_compared_too(node):
@@ -147,6 +177,8 @@ def test_an_erasure_changes_other_rows_only_with_consent(node):
     assert "erased 2 events" in erase(shop, "dora", "emil")
     erase(shop, "anna", "dora", flags=["--accept-changes"])
     assert orders() == ["ben", "carl"]
+    node.run("projections", "drop", "shop", "--tables")
+    assert "has no tables to compare" in erase(shop, "ben", code=65)
 
 
 @pytest.mark.parametrize("node", ["postgres"], indirect=True)

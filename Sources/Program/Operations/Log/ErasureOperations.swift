@@ -88,6 +88,7 @@ package enum ErasureOperations {
     kind: .writesLines
   ) { (request, call) -> Nothing in
     let erasure = try await prepare(request, in: feature(call).catalogue, call)
+    if let reason = erasure.absentGuard { call.warn("the erasure needs --accept-changes, because \(reason)") }
     let events = erasure.firstEvents.map { Plan.Event(partition: $0.partition, offset: $0.offset) }
     try await call.write(
       line: Plan(
@@ -101,26 +102,24 @@ package enum ErasureOperations {
     _ erasure: KeyErasure, acceptsChanges: Bool, _ declared: DeclaredFeature.Running, _ call: NodeCall
   ) async throws -> Int {
     if let earlier = erasure.earlierStep { return earlier }
-    try await erasure.propose(by: call.caller.name, acceptsChanges: acceptsChanges)
     let hint =
       "nothing is erased yet, and the tables in use serve; the erasure goes on by itself, and `varve status` shows it"
-    while true {
-      do {
+    do {
+      try await erasure.propose(by: call.caller.name, acceptsChanges: acceptsChanges)
+      while true {
         if let first = try erasure.recordedStep() { return first }
-      } catch {
-        throw CommandFailure(
-          .data, "nothing was erased, because \(error)",
-          hint: error.lacksConsent
-            ? "`--plan` shows the rows, and `--accept-changes` erases the keys anyway" : nil)
-      }
-      try await wait(for: "the erasure is prepared", hint: hint, call) {
-        guard let open = declared.erasures.openStep,
-          case .success(nil) = Result(catching: erasure.recordedStep)
-        else {
-          return [:]
+        try await wait(for: "the erasure is prepared", hint: hint, call) {
+          guard let open = declared.erasures.openStep,
+            case .success(nil) = Result(catching: erasure.recordedStep)
+          else { return [:] }
+          return ["the leader": await declared.erasures.progress(from: open)]
         }
-        return ["the leader": await declared.erasures.progress(from: open)]
       }
+    } catch let withdrawal as RevisionWithdrawn {
+      throw CommandFailure(
+        .data, "nothing was erased, because \(withdrawal)",
+        hint: withdrawal.lacksConsent
+          ? "`--plan` shows the rows, and `--accept-changes` erases the keys anyway" : nil)
     }
   }
 

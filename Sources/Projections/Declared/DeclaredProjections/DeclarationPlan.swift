@@ -59,7 +59,7 @@ public struct DeclarationPlan: Sendable {
   private var guarding: Revision?
   /// The last guard of the topic, if the file gives the topic a guard again.
   private var resumed: DeclarationHistory.FormerGuard?
-  /// True for a replay that only restores the rows which the log has acknowledged.
+  /// True for a replay that only restores the rows which the events in the log give.
   private var isRepair = false
 
   private var descriptorSets: [ByteBuffer] {
@@ -103,7 +103,7 @@ public struct DeclarationPlan: Sendable {
     if options.rebuilds, let previous {
       let stop = running?.live?.state.failure?.offset.value ?? -1
       // A replay would pass the accepted event at which the tables have stopped.
-      isRepair = !previous.needsConsent && !previous.latest.isAccepted(stop)
+      isRepair = !previous.needsConsent && (options.acceptsLoss || !previous.latest.isAccepted(stop))
     }
     let unpublished = (running?.schema.changes ?? [:]).keys.filter { declaration.schema.changes[$0] == nil }
     try history.requireNoReader(
@@ -283,16 +283,21 @@ public struct DeclarationPlan: Sendable {
         "the events that \(guarded) has are taken as they are; its other writers are refused from now on")
     }
     if previous?.isDropped != false || previous?.active?.guardedTopicID != topic.id.description {
-      resume(context.history.withLock { $0.formerGuards[topic.id.description] }, of: topic)
+      try resume(context.history.withLock { $0.formerGuards[topic.id.description] }, of: topic, in: log)
     }
     if lostTopics.isEmpty { _ = try foreignOffsets(in: topic) }
   }
 
   /// No tables in use have the rows that the former guard has acknowledged, so the rules for rows are compared instead.
-  private mutating func resume(_ former: DeclarationHistory.FormerGuard?, of topic: Topic) {
+  private mutating func resume(_ former: DeclarationHistory.FormerGuard?, of topic: Topic, in log: EventLog)
+    throws
+  {
     // A topic that has become shorter may have other events at the offsets that the guard has accepted.
     guard let former, former.end > 0, former.end <= topic.partitions[0].nextOffset.value else { return }
     resumed = former
+    if let loss = try Self.loss(of: former.revision, log) {
+      changeOfGuard = "the guard of \(former.revision.name) has accepted events of \(topic.name), but \(loss)"
+    }
     // A stored file that this release cannot parse counts as different.
     if (try? former.revision.parse())?.rowsFingerprint == declaration.rowsFingerprint { return }
     changeOfGuard =
@@ -408,7 +413,8 @@ public struct DeclarationPlan: Sendable {
     event.descriptorSets = descriptorSets
     event.actor = actor
     event.timeMs = context.time.wall.milliseconds
-    event.receiptSalt = previous?.latest.event.receiptSalt ?? UUID.random().description
+    event.receiptSalt =
+      (resumed?.revision ?? previous?.latest)?.event.receiptSalt ?? UUID.random().description
     event.stopsAtUnknownTypes = context.settings.stopsAtUnknownTypes
     event.deadLetters = declaration.errorPolicy.deadLetters?.text ?? ""
     event.reservedPrefixes = context.settings.reserved.topicPrefixes
@@ -432,7 +438,7 @@ public struct DeclarationPlan: Sendable {
     }
     // After a loss, the events that remain may depend on lost ones.
     let isComplete = !options.acceptsLoss || !keptSources.isEmpty && passedGaps.isEmpty
-    event.acceptsChanges = options.acceptsChanges || isRepair || !isComplete
+    event.acceptsChanges = options.acceptsChanges || isRepair
     if let topic = declaration.guardedTopic, context.log.hasTopic(topic) {
       event.foreignBounds = try foreignOffsets(in: context.log.topic(topic)).flatMap {
         [$0.lowerBound, $0.upperBound]

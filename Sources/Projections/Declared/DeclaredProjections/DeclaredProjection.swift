@@ -229,6 +229,8 @@ public final class DeclaredProjection: Sendable {
         isNew = state.candidate.failure.map { "\($0)" } != "\(error)"
         state.pause = pause(
           after: error, following: state.candidate.failure == nil ? nil : state.pause, since: began)
+        // Each attempt fills the disk for a moment.
+        if error.isOutOfSpace && state.served != nil { state.pause = .seconds(300) }
         state.knownDecisions = decisions
         state.candidate.failure = error
         state.failedStep = step
@@ -481,6 +483,8 @@ public final class DeclaredProjection: Sendable {
 extension Error {
   /// True if the events or the declaration are the cause, and not the machine.
   var isStop: Bool { self is ProjectionFailure || self is DeclaredProjectionError }
+
+  var isOutOfSpace: Bool { if case .database(let error) = engineError { error.isOutOfSpace } else { false } }
 }
 
 // MARK: Following

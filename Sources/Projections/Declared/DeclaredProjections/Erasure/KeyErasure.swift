@@ -154,10 +154,22 @@ public struct KeyErasure: Sendable {
     return all
   }
 
+  /// The reason why the erasure needs consent in any case: no tables in use show what the erasure does to acknowledged rows.
+  public var absentGuard: String? {
+    let history = registry.history
+    let id = topic.id.description
+    guard let former = history.formerGuards[id], former.end > 0,
+      !history.entries.values.contains(where: { !$0.isDropped && $0.active?.guardedTopicID == id })
+    else { return nil }
+    return
+      "the guard of \(former.revision.name) has accepted events of \(topic.name), but has no tables to compare now"
+  }
+
   /// Has every node build candidates without the events.
   ///
   /// - Parameter acceptsChanges: true to erase even if other rows change that a guard has acknowledged.
   public func propose(by actor: String, acceptsChanges: Bool) async throws {
+    if let reason = absentGuard, !acceptsChanges { throw RevisionWithdrawn(reason: reason) }
     for revision in try await checkedReaders() { try await awaitTransactions(in: revision) }
     await registry.changing.lock()
     defer { registry.changing.unlock() }

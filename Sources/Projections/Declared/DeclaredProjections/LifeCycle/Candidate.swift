@@ -47,7 +47,7 @@ struct Candidate: Sendable {
     projection.update { $0.buildStart = nil }
     try await revision.refreshSources(in: context.log, isFull: true)
     try await context.awaitErasures(in: revision.topics)
-    try await droppingDamagedTables {
+    try await droppingUselessTables {
       let tables = try await openTables()
       projection.update { $0.buildStart = (context.time.monotonic, tables.state.positions) }
       try await tables.clearChangeStamps()
@@ -120,11 +120,14 @@ struct Candidate: Sendable {
     return tables
   }
 
-  private func droppingDamagedTables<Output>(_ body: () async throws -> Output) async throws -> Output {
-    do { return try await body() } catch let error where error.showsDamage {
+  /// Deletes the candidate if it is damaged, or if it has filled the disk that the tables in use need.
+  private func droppingUselessTables<Output>(_ body: () async throws -> Output) async throws -> Output {
+    do { return try await body() } catch let error
+      where error.showsDamage || error.isOutOfSpace && projection.live != nil
+    {
       if case EngineError.damagedCatalogue = error { try await context.models.clearCurrent(of: name) }
-      if let damaged = try await projection.dropCandidates(keeping: revision) {
-        try await context.models.drop(damaged)
+      if let useless = try await projection.dropCandidates(keeping: revision) {
+        try await context.models.drop(useless)
       }
       throw error
     }
@@ -163,7 +166,7 @@ struct Candidate: Sendable {
 
   func follow() async throws {
     guard let tables else { return try await projection.wait { _ in false } }
-    try await droppingDamagedTables { try await advance(tables, upTo: nil) { _ in true } }
+    try await droppingUselessTables { try await advance(tables, upTo: nil) { _ in true } }
   }
 
   func approach(comparing: Bool) async throws -> Outcome {
@@ -175,7 +178,7 @@ struct Candidate: Sendable {
     var limit = Self.roundTime
     while true {
       let began = context.time.monotonic
-      try await droppingDamagedTables {
+      try await droppingUselessTables {
         try await catchUp(tables, to: tables.state.reachableEnds(in: context.log))
       }
       if comparing, try await findsChanges(in: tables) { return .changes }
@@ -234,8 +237,7 @@ struct Candidate: Sendable {
       try await awaitTablesInUse(at: tables.state.positions)
     }
     guard obstacle == nil, let live = projection.live else {
-      if try projection.entry.active?.acceptedEnd(in: context.log).isEmpty == true { return false }
-      return refuse(because: obstacle ?? "")
+      return try isHarmless() ? false : refuse(because: obstacle ?? "")
     }
     // A comparison that fails or finds changes leaves the keys unknown, so that the next comparison covers all rows.
     let ofLive = live.changedKeys.withLock { exchange(&$0, with: ChangedKeys.none) }
@@ -254,6 +256,17 @@ struct Candidate: Sendable {
     }
     isEqual = !changes.needsConsent
     return isEqual ? false : refuse(because: "acknowledged rows would change (\(changes.summary))")
+  }
+
+  /// True if the candidate needs no comparison, because no event has been accepted, or because it has the same rules for rows.
+  private func isHarmless() throws -> Bool {
+    guard let active = projection.entry.active, try !active.acceptedEnd(in: context.log).isEmpty else {
+      return true
+    }
+    // The candidate would pass an accepted event at which the tables in use have stopped.
+    let stop = projection.live?.state.failure?.offset.value ?? -1
+    return try revision.event.erasureID == 0 && !active.isAccepted(stop)
+      && active.parse().rowsFingerprint == revision.parse().rowsFingerprint
   }
 
   private func refuse(because reason: String) -> Bool {
