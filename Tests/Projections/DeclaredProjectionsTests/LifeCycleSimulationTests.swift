@@ -231,6 +231,8 @@ struct Simulation {
     case .approach(let compares):
       nodes[index].compared = events.count
       if compares && changesRows(after: events.count) { return .changes }
+      // The guard goes on while the rows are compared.
+      if guardIsOpen && chance(2) { events.append(latest.payer) }
     case .finish(let compares):
       guard compares, changesRows(after: bug == .skipsLastComparison ? nodes[index].compared : events.count)
       else { break }
