@@ -175,7 +175,9 @@ def test_no_other_writer_gets_past_the_guard(node):
     node.run("log", "append", "closed", "--key=x", "--header=varve_caller=anna", '{"type": "Sent"}')
     assert "claim to be any :_caller" in bank.declare(code=65).stderr
     # @errors passes over that event, which is older than the guard.
-    bank.declare(UNGUARDED.replace("field type", "field type guarded"))
+    returning = UNGUARDED.replace("field type", "field type guarded")
+    assert "with other tables or handlers" in bank.declare(returning, code=65).stderr
+    bank.declare(returning, 0, "--accept-changes")
     bank.declare(code=65)
     assert bank.get("events/x")["events"][0]["caller"] is None
     assert bank.append(event("a", "Received", 1))["versions"] == [2]
