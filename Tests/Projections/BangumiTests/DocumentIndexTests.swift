@@ -48,6 +48,17 @@ import Testing
     #expect(try Self.index().search(DocumentIndex.Query(keyword)).ids == ids)
   }
 
+  @Test(arguments: ["tag", "meta_tag"], ["MADHOUSE", "Madhouse", "madhouse"])
+  func filtersIgnoreCase(_ attribute: String, _ text: String) throws {
+    var index = DocumentIndex(.subjects)
+    try index.put(json: #"{"id":1,"\#(attribute)":["MADHOUSE"]}"#)
+    try index.put(json: #"{"id":2,"\#(attribute)":["madhouse","TV"]}"#)
+    try index.put(json: #"{"id":3,"\#(attribute)":["madhouses"]}"#)
+    var query = DocumentIndex.Query("")
+    query.conditions = [[.text(attribute: attribute, text)]]
+    #expect(index.search(query).ids.sorted() == [1, 2])
+  }
+
   @Test func filtersAndSorts() throws {
     let index = try Self.index()
     var query = DocumentIndex.Query("")

@@ -21,7 +21,7 @@ public struct DocumentIndex: Sendable {
 
     public enum Condition: Hashable, Sendable {
       case number(attribute: String, Comparison, Double)
-      /// One of the document's values is this text.
+      /// One of the document's values is this text, whatever their case.
       case text(attribute: String, String)
     }
 
@@ -290,7 +290,9 @@ public struct DocumentIndex: Sendable {
     for condition in alternatives {
       switch condition {
       case .text(let attribute, let text):
-        for document in texts[attribute]?[text] ?? [] { isMatching[Int(document)] = true }
+        for document in texts[attribute]?[IndexedDocument.normalized(text)] ?? [] {
+          isMatching[Int(document)] = true
+        }
       case .number(let attribute, let comparison, let limit):
         let values = numbers[attribute] ?? []
         // A missing value is not a number, so that no comparison holds.

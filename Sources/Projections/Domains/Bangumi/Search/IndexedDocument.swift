@@ -28,7 +28,7 @@ public struct IndexedDocument: Sendable {
       switch json[attribute] {
       case .number(let number)?: numbers[attribute] = Double(number.text)
       case .bool(let flag)?: numbers[attribute] = flag ? 1 : 0
-      case .array(let values)?: texts[attribute] = Set(values.compactMap(\.string).map(Self.shortened))
+      case .array(let values)?: texts[attribute] = Set(values.compactMap(\.string).map(Self.normalized))
       default: break
       }
     }
