@@ -51,6 +51,10 @@ public struct IssuerKeyCache: Sendable {
   private var keys: IssuerKeys?
   private var fetchedAt = Duration.zero
   private var isFetching = false
+  /// True after `expire`, until a request that began later has succeeded.
+  private var isExpired = false
+  /// True if the running request began before `expire`, and may return a withdrawn key.
+  private var isFetchOutdated = false
   /// No request begins earlier.
   private var nextFetch: Duration?
   private var failures = 0
@@ -64,7 +68,7 @@ public struct IssuerKeyCache: Sendable {
   public mutating func key(named name: String, now: Duration) -> LookupResult {
     if let key = keys?[name] {
       let age = now - fetchedAt
-      if age < timing.freshFor {
+      if age < timing.freshFor && !isExpired {
         let refresh = age * 100 >= timing.freshFor * timing.refreshPercent && beginFetch(now)
         return .found(.key(key), refresh: refresh)
       }
@@ -93,11 +97,22 @@ public struct IssuerKeyCache: Sendable {
     fetchedAt = now - age
   }
 
+  /// Treats the known keys as too old, so that they are used only if the issuer is unavailable. Returns true if the caller has to
+  /// fetch the keys.
+  public mutating func expire(now: Duration) -> Bool {
+    guard keys != nil || isFetching else { return false }
+    isExpired = true
+    isFetchOutdated = isFetching
+    nextFetch = nil
+    return beginFetch(now)
+  }
+
   /// Stores the fetched keys, which replace all earlier ones.
   public mutating func fetched(_ keys: IssuerKeys, now: Duration) {
     self.keys = keys
     fetchedAt = now
     isFetching = false
+    isExpired = isFetchOutdated
     failures = 0
     unknownNames.removeAll(keepingCapacity: true)
   }
@@ -114,6 +129,7 @@ public struct IssuerKeyCache: Sendable {
     if isFetching { return false }
     if let nextFetch, now < nextFetch { return false }
     isFetching = true
+    isFetchOutdated = false
     nextFetch = now + timing.fetchInterval
     return true
   }

@@ -29,8 +29,15 @@ public struct IssuerKeyRing: Sendable {
       }, uniquingKeysWith: { first, _ in first })
   }
 
-  /// Reads the keys that an earlier process stored. To be called before the first lookup.
-  public func restore() async { for source in sources.values { await source.restore() } }
+  /// Reads the keys that an earlier process stored, and fetches these keys again. To be called before the first lookup.
+  public func restore() async {
+    for source in sources.values { await source.restore() }
+    refresh()
+  }
+
+  /// Fetches the known keys again, so that a withdrawn key ends at once. Lookups wait for the new keys, and get the former keys only
+  /// if the issuer is unavailable.
+  public func refresh() { for source in sources.values { source.refresh() } }
 
   public func key(named keyID: String, of issuer: TrustedIssuer) async throws(AccessTokenError)
     -> PublicKey
@@ -99,6 +106,11 @@ private final class IssuerKeySource: Sendable {
       logger.warning(
         "reading stored JWKS failed", ["issuer": .string(issuer.url), "cause": .string("\(error)")])
     }
+  }
+
+  func refresh() {
+    guard state.withLock({ $0.cache.expire(now: now) }) else { return }
+    group.next().spawn { [self] in await fetch() }
   }
 
   private var now: Duration { .nanoseconds(time.monotonic.nanoseconds) }

@@ -118,6 +118,7 @@ package struct AccessFeature: NodeFeature {
       issuers, in: IssuerKeyDirectory(scope.data / "issuer-keys", files: scope.context.fileSystem),
       client: client, on: scope.loops, time: scope.time, logger: scope.logger, metrics: scope.metrics)
     await keys.restore()
+    scope.provide(keys)
     let policy = TokenPolicy(issuers: issuers, audiences: configuration.access.audiences)
     return IdentityProviders(policy, keys: keys, client: client, time: scope.time, logger: scope.logger)
   }

@@ -4,6 +4,7 @@ import Core
 import Database
 import EventLog
 import Features
+import Identity
 import Observability
 import Runtime
 import TLS
@@ -89,6 +90,11 @@ extension NodeContext {
       ReloadStep(name: "certificates of \(listener.name)", reading: { try listener.reload() })
     }
     steps.append(ReloadStep(name: "client certificates", reading: { try TLSClientContext.reloadAll() }))
+    steps.append(
+      ReloadStep(name: "keys of identity providers") { [self] in
+        for keys in provided(IssuerKeyRing.self) { keys.refresh() }
+        return []
+      })
     for reloader in provided(SecretReloader.self) {
       steps.append(
         ReloadStep(

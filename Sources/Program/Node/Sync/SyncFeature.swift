@@ -160,7 +160,8 @@ package struct SyncFeature: NodeFeature {
       ownKeys: try accounts.map { [TrialAccounts.issuer: try $0.issuerKeys()] } ?? [:],
       in: IssuerKeyDirectory(scope.data / "issuer-keys", files: scope.context.fileSystem), client: client,
       on: scope.loops, time: scope.time, logger: scope.logger, metrics: scope.metrics)
-    await authenticator.restoreKeys()
+    await authenticator.keyRing.restore()
+    scope.provide(authenticator.keyRing)
     return authenticator
   }
 

@@ -169,6 +169,22 @@ import TokenTestKit
     #expect(cache.keyAfterFetch(named: "key-1", now: .seconds(24 * 3600)) == .unavailable)
   }
 
+  @Test mutating func expiredKeysAreNotUsedBeforeALaterRequestHasEnded() throws {
+    #expect(cache.expire(now: .zero) == false)
+    cache.restore(try issuer.keys(), age: .zero, now: .zero)
+    #expect(cache.expire(now: .zero) == true)
+    #expect(cache.key(named: "key-1", now: .zero) == .wait)
+    // The running request may have been answered before the key was withdrawn.
+    #expect(cache.expire(now: .seconds(1)) == false)
+    cache.fetched(try issuer.keys(), now: .seconds(1))
+    #expect(cache.key(named: "key-1", now: .seconds(1)) == .fetch)
+    cache.fetchFailed(now: .seconds(1))
+    #expect(cache.key(named: "key-1", now: .seconds(2)) == .found(.key(key), refresh: false))
+    #expect(cache.key(named: "key-1", now: .seconds(11)) == .fetch)
+    cache.fetched(try Issuer(keyID: "key-2").keys(), now: .seconds(11))
+    #expect(cache.keyAfterFetch(named: "key-1", now: .seconds(11)) == .absent)
+  }
+
   @Test mutating func restoredKeysHaveTheirAge() throws {
     cache.restore(try issuer.keys(), age: .seconds(3600), now: .zero)
     #expect(cache.key(named: "key-1", now: .zero) == .fetch)

@@ -10,7 +10,7 @@ public import SyncProtocol
 /// Verifies access tokens with the keys of their issuers.
 public struct Authenticator: Sendable {
   private let policy: AccessPolicy
-  private let keyRing: IssuerKeyRing
+  public let keyRing: IssuerKeyRing
   /// Keys of issuers in this process.
   private let ownKeys: [TrustedIssuer: IssuerKeys]
   private let time: any TimeSource
@@ -33,9 +33,6 @@ public struct Authenticator: Sendable {
       issuers, timing: timing, in: directory, client: client, on: group, time: time, logger: logger,
       metrics: metrics)
   }
-
-  /// Reads the keys that an earlier process stored. To be called before the first token is verified.
-  public func restoreKeys() async { await keyRing.restore() }
 
   public func identity(of text: String) async throws(AccessTokenError) -> Identity {
     let token = try AccessToken(parsing: text)
