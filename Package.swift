@@ -49,7 +49,7 @@ let testable: Set = [
   "DeclaredProjections", "FileService", "FilesHTTP", "FilesOnCluster", "GRPC", "HTTPClient", "Images", "JSON",
   "KafkaGateway", "KafkaLog", "KafkaProtocol", "LibP2P", "Features", "EventLog", "log-crash-probe",
   "Membership",
-  "Mount", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Operations", "Projections",
+  "Mount", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Operations", "OTLP", "Projections",
   "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "SyncOnCluster", "TLS", "Topology",
   "VolumeGateway", "VolumeServerNode", "WebConsole", "WebSocket", "websocket-probe",
@@ -186,6 +186,7 @@ let platform: [Target] = [
   library("Platform/WebSocket", .speed, on: "HTTPServer"),
   library("Platform/GRPC", .speed, on: "HTTPClient", "HTTPServer", "Protobuf"),
   library("Platform/Identity", .speed, on: "Disk", "HTTPClient"),
+  library("Platform/OTLP", .size, on: "HTTPClient", "Protobuf"),
   library("Platform/MySQL", .speed, on: "CZlib", "CZstd", "TLS"),
   library("Platform/Redis", .size, on: "TLS"),
   library("Platform/S3", .size, on: "Disk", "HTTPClient", "XML"),
@@ -275,7 +276,8 @@ let node: [Target] = [
   library(
     "Program/Node", .off, on: "AdminGateway", "Backup", "BangumiGateway", "FilesClient", "FilesGateway",
     "FilesHTTP",
-    "KafkaBridge", "KafkaOnCluster", "LogGateway", "Mount", "MySQLCapture", "RelayGateway", "SyncOnCluster",
+    "KafkaBridge", "KafkaOnCluster", "LogGateway", "Mount", "MySQLCapture", "OTLP", "RelayGateway",
+    "SyncOnCluster",
     "TablesGateway", "Volumes")
 ]
 
@@ -342,7 +344,7 @@ let suites: [Target] = [
   tests("Platform/JSONTests", on: "CBOR", "TestKit"),
   tests("Platform/LibP2PTests", on: "LibP2P", "TestKit"),
   tests("Platform/MySQLTests", on: "CBORTestKit", "MySQL", "TestKit"),
-  tests("Platform/ObservabilityTests", on: "lifecycle-probe", "TestKit"),
+  tests("Platform/ObservabilityTests", on: "lifecycle-probe", "OTLP", "TestKit"),
   tests("Platform/ProtobufTests", on: "TestKit"),
   tests("Platform/RedisTests", on: "Redis"),
   tests("Platform/RuntimeTests", on: "TestKit"),

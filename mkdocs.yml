@@ -84,6 +84,7 @@ nav:
           - operating/upgrade.md
       - Monitor and recover:
           - operating/observing.md
+          - operating/tracing.md
           - operating/runbooks.md
           - operating/backup.md
           - operating/recovery.md

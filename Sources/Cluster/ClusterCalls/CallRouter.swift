@@ -17,7 +17,7 @@ public final class CallRouter: Sendable {
   /// The time that a stopping node allows for finishing the calls that it has begun.
   private static let drainMaximum = Duration.seconds(1)
 
-  typealias Method = @Sendable (ByteBuffer, CallSource) async -> CallResult
+  typealias Method = @Sendable (Calls.Call, CallSource) async -> CallResult
 
   private struct State {
     var host: PeerHost?
@@ -104,7 +104,7 @@ public final class CallRouter: Sendable {
     if isStopping { return }
     try await calls.run(on: stream) { [state] call in
       if let method = state.withLock({ $0.methods[call.method] }) {
-        return await method(call.request, source)
+        return await method(call, source)
       }
       return .failure(
         CallError(
@@ -117,7 +117,7 @@ public final class CallRouter: Sendable {
   /// Sends a call once. If the task is cancelled, the call ends here, but may still be executed.
   ///
   /// - Parameter isForLeader: ends the call as soon as another node leads.
-  func call(_ method: String, _ request: ByteBuffer, on node: PeerID, isForLeader: Bool) async -> CallResult {
+  func send(_ call: Calls.Call, to node: PeerID, isForLeader: Bool) async -> CallResult {
     let queued = LockedValue<(calls: OutgoingCalls, id: UInt64)?>(nil)
     @Sendable func cancel() {
       if let (calls, id) = queued.withLock({ $0 }) {
@@ -128,7 +128,7 @@ public final class CallRouter: Sendable {
       await suspend { (waiter: Waiter<CallResult>) in
         do throws(CallError) {
           let calls = try stream(to: node)
-          let id = try calls.add(method, request, isForLeader: isForLeader, waiter)
+          let id = try calls.add(call, isForLeader: isForLeader, waiter)
           queued.withLock { $0 = (calls, id) }
           // The task may have been cancelled, or the leader may have changed, before the call was queued.
           if Task.isCancelled { cancel() }

@@ -27,7 +27,7 @@ final class OutgoingCalls: Sendable {
   var hasEnded: Bool { state.withLock { $0.end != nil } }
 
   /// Queues a call, and returns its id.
-  func add(_ method: String, _ request: ByteBuffer, isForLeader: Bool, _ waiter: Waiter<CallResult>)
+  func add(_ unnumbered: Calls.Call, isForLeader: Bool, _ waiter: Waiter<CallResult>)
     throws(CallError) -> UInt64
   {
     defer { due.continuation.yield() }
@@ -36,10 +36,8 @@ final class OutgoingCalls: Sendable {
       guard state.open.count < CallLimits.openCalls else {
         throw CallError(.declined, "\(state.open.count) calls are waiting for that node")
       }
-      var call = Calls.Call()
+      var call = unnumbered
       call.id = state.unsent.upperBound
-      call.method = method
-      call.request = request
       state.open[call.id] = Open(call: call, isForLeader: isForLeader, waiter: waiter)
       state.unsent = state.unsent.lowerBound..<call.id + 1
       return call.id

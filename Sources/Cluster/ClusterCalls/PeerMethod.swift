@@ -72,20 +72,31 @@ public final class PeerMethod<Request: Codable & Sendable, Response: Codable & S
     await router.drain(until: deadline) { state.withLock { $0.openCalls == 0 } }
   }
 
-  private func accept(_ body: ByteBuffer, from source: CallSource) async -> CallResult {
+  private func accept(_ call: Calls.Call, from source: CallSource) async -> CallResult {
     let isClosed = state.withLock { state in
       state.openCalls += 1
       return state.isClosed
     }
     defer { state.withLock { $0.openCalls -= 1 } }
     if isClosed { return .failure(Self.notServing) }
+    let span = beginSpan(.server, under: TraceParent(call.traceparent.utf8))
+    defer { span.end() }
     do throws(CallError) {
-      let request = try Self.coding(.refused) { try CallBody.decode(Request.self, from: body) }
-      let response = try await execute(request, from: source)
+      let request = try Self.coding(.refused) { try CallBody.decode(Request.self, from: call.request) }
+      let response = try await Provenance(trace: span.context).bind { () throws(CallError) in
+        try await execute(request, from: source)
+      }
       return .success(try Self.coding(.unknown) { try CallBody.encode(response) })
     } catch {
+      span.fail("\(error.kind)")
       return .failure(error)
     }
+  }
+
+  private func beginSpan(_ kind: Span.Kind, under parent: TraceParent?) -> Span {
+    let span = Tracer.process.begin(kind, "varve.call/\(name)", under: parent)
+    span.add(["rpc.system": "varve", "rpc.service": "varve.call", "rpc.method": .string(name)])
+    return span
   }
 
   private func execute(_ request: Request, from source: CallSource) async throws(CallError) -> Response {
@@ -245,9 +256,16 @@ public final class PeerMethod<Request: Codable & Sendable, Response: Codable & S
       return try await execute(
         request, from: CallSource(peer: nil, loop: EventLoop.current ?? router.loops.next()))
     }
-    let body = try Self.coding(.refused) { try CallBody.encode(request) }
+    var call = Calls.Call()
+    call.method = name
+    call.request = try Self.coding(.refused) { try CallBody.encode(request) }
+    let span = beginSpan(.client, under: Provenance.current.trace)
+    call.traceparent = span.context?.description ?? ""
     sent.increment()
-    let response = try await router.call(name, body, on: node, isForLeader: isForLeader).get()
+    let result = await router.send(call, to: node, isForLeader: isForLeader)
+    if case .failure(let error) = result { span.fail("\(error.kind)") }
+    span.end()
+    let response = try result.get()
     return try Self.coding(.unknown) { try CallBody.decode(Response.self, from: response) }
   }
 }

@@ -50,7 +50,8 @@ public struct GRPCRouter: HTTPHandler {
         505, code: "http2_required", "gRPC calls need HTTP/2",
         fields: ["Upgrade": "h2c", "Connection": "Upgrade"])
     }
-    try await GRPCServerCall(duplex, core, exchange.request, peer: exchange.peer).run(method)
+    try await GRPCServerCall(duplex, core, exchange.request, peer: exchange.peer).run(
+      method, in: exchange.span)
   }
 }
 

@@ -36,7 +36,7 @@ final class GRPCServerCall: @unchecked Sendable {
   /// Runs the method and sends the status.
   ///
   /// - Throws: when the client cannot receive the status.
-  func run(_ method: GRPCRouterCore.Method?) async throws(HTTPError) {
+  func run(_ method: GRPCRouterCore.Method?, in span: Span) async throws(HTTPError) {
     exchange.isDispensable = method?.handler.isPublic ?? false
     defer { exchange.isDispensable = false }
     var stream: GRPCServerExchange?
@@ -65,6 +65,7 @@ final class GRPCServerCall: @unchecked Sendable {
       }
     }
     core.recordCall(method, status?.code ?? .ok)
+    if span.isRecorded { Self.describe(method?.handler.path, status?.code ?? .ok, in: span) }
     if interruption == .clientCancelled { throw .connectionLost(.closed) }
     if let status { logFailure(status) }
     var trailers = HTTPFields()
@@ -133,6 +134,19 @@ final class GRPCServerCall: @unchecked Sendable {
     interruption = cause
     exchange.interrupt()
     task.cancel()
+  }
+
+  /// - Parameter path: nil for an unknown method, whose name the client has invented.
+  private static func describe(_ path: GRPCPath?, _ code: GRPCCode, in span: Span) {
+    span.add(["rpc.system": "grpc", "rpc.grpc.status_code": .int(code.rawValue)])
+    if let path {
+      span.rename("\(path.service)/\(path.method)")
+      span.add(["rpc.service": .string(path.service), "rpc.method": .string(path.method)])
+    }
+    switch code {
+    case .unknown, .deadlineExceeded, .unimplemented, .internal, .unavailable, .dataLoss: span.fail("\(code)")
+    default: break
+    }
   }
 
   /// Logs statuses that indicate errors of the server.

@@ -11,7 +11,15 @@ public struct Exchange: ~Copyable {
   /// The request id in logs and responses: the client's `X-Request-Id` when it is valid.
   public internal(set) var id: RequestID
   /// The route for metrics and logs, set by the router.
-  public var route: HTTPRoute?
+  public var route: HTTPRoute? {
+    didSet {
+      guard span.isRecorded, let route else { return }
+      span.rename(route.name)
+      span.add(["http.route": .string(route.pattern)])
+    }
+  }
+  /// The span of the request, which the server ends.
+  public private(set) var span = Span(passing: nil)
   /// Fields to add to the response, whatever it is. Cheaper than fields of `HTTPResponse`, because their
   /// memory is reused.
   public var fields = HTTPFields()
@@ -261,7 +269,24 @@ extension Exchange {
   }
 
   /// The client's trace context, when it is valid.
-  var trace: TraceParent? { request.fields.withValue(of: "traceparent") { TraceParent($0) } ?? nil }
+  private var clientTrace: TraceParent? {
+    request.fields.withValue(of: "traceparent") { TraceParent($0) } ?? nil
+  }
+
+  /// Begins the span of the request, and makes the request the current one of its task.
+  mutating func begin(as current: CurrentRequest) {
+    // Clients can invent methods, which must not become names.
+    let isKnown = { [method = request.method] in Self.tracedMethods.contains(method.name) }
+    span = Tracer.process.beginRequest(isKnown() ? request.method.name : "HTTP", from: clientTrace)
+    span.add(["http.request.method": .string(isKnown() ? request.method.name : "_OTHER")])
+    current.begin(id, trace: span.context)
+  }
+
+  private static let tracedMethods: Set = [
+    "CONNECT", "COPY", "DELETE", "GET", "HEAD", "LOCK", "MKCOL", "MOVE", "OPTIONS", "PATCH", "POST",
+    "PROPFIND",
+    "PROPPATCH", "PUT", "TRACE", "UNLOCK",
+  ]
 
   /// Sends an error response, or aborts a response that has begun.
   mutating func sendErrorResponse(_ error: HTTPError) async {
@@ -296,6 +321,7 @@ extension Exchange {
     let category = min(status.category, 5)
     context.metrics.recordResponse(category: category, in: took)
     route?.recordResponse(category: category, in: took)
+    if span.isRecorded { endSpan(with: status) }
     if httpStream.bodyBytesIn > 0 {
       context.metrics.bodyBytesIn.increment(by: UInt64(httpStream.bodyBytesIn))
     }
@@ -327,6 +353,16 @@ extension Exchange {
     if let agent = request.fields["user-agent"] { line.append("agent", .string(agent)) }
     if let failure { line.append("code", .string(failure.code)) }
     logger.with(requestID: id).log(level, "request", line)
+  }
+
+  /// The span has no path and no query, since both may contain tokens and the keys of records.
+  private func endSpan(with status: HTTPStatus) {
+    span.add([
+      "http.response.status_code": .int(status.code), "url.scheme": .string(scheme.rawValue),
+      "varve.server": .string(httpStream.context.configuration.name),
+    ])
+    if status.category >= 5 { span.fail("\(status.code)") }
+    span.end()
   }
 }
 
@@ -414,7 +450,7 @@ extension Exchange {
       guard let upgradeHandler = httpStream.upgradeHandler, let id else {
         preconditionFailure("an upgrade has a handler")
       }
-      let trace = httpStream.current.trace
+      let trace = httpStream.current.provenance.trace
       return ConnectionUpgrade(httpStream.transport, id, trace, upgradeHandler)
     case .http2:
       let context = httpStream.context
@@ -591,7 +627,7 @@ extension Exchange {
     let http1 = http1
     let context = http1.pointee.context
     id = acceptedID ?? context.ids.next()
-    http1.pointee.current.begin(id, trace: trace)
+    begin(as: http1.pointee.current)
     recordForwarding()
     context.metrics.requestsInFlight.increment()
     var failure: HTTPError?
@@ -654,6 +690,8 @@ extension Exchange {
         .abort
       }
     if case .nextRequest = nextStep { http1.pointee.activity.markIdle() }
+    // The calls of another protocol outlast the span of this request, so they continue only a trace of the client.
+    if case .upgrade = nextStep { http1.pointee.current.begin(id, trace: clientTrace) }
     // Release the receive buffer, which holds the request, for reuse.
     request.fields.removeAll()
     fields.removeAll()

@@ -7,7 +7,7 @@ import Runtime
 /// Responds to plain GETs of an HTTP/1.1 connection on the event loop, while the connection's task sleeps.
 ///
 /// A request is handled here if
-/// - the handler is an `InlineHTTPHandler` and requests are not logged;
+/// - the handler is an `InlineHTTPHandler` and requests are neither logged nor traced;
 /// - it is a plain GET (see `InlineHTTPHandler`), and everything after its path equals an earlier request
 ///   of the connection that was fully parsed;
 /// - it has arrived completely, and is not the last one allowed on the connection;

@@ -94,7 +94,7 @@ struct HTTP1ServerStream: ~Copyable {
   ) async throws(NetworkError) -> Int? {
     // The last response on a connection must announce its end, which inline responses do not.
     let remaining = context.configuration.requestsPerConnectionMaximum - 1 - requests
-    guard let inlineResponder, remaining > 0, !context.logsRequests else {
+    guard let inlineResponder, remaining > 0, !context.recordsRequests else {
       // A server without addresses gets each connection for a request that is on its way, so a new connection is not idle.
       let isIdle = requests > 0 || !context.configuration.addresses.isEmpty
       return try await transport.receive(until: deadline, yieldsToDraining: isIdle)

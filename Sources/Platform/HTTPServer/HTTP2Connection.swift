@@ -453,7 +453,7 @@ extension HTTP2Connection {
   /// Responds to a plain GET without a task if the handler has the response immediately (see
   /// `InlineHTTPHandler`).
   func respondInline(to stream: HTTP2Stream) -> Bool {
-    guard let handler = context.inlineHandler, !context.logsRequests, stream.hasEnded,
+    guard let handler = context.inlineHandler, !context.recordsRequests, stream.hasEnded,
       stream.messageError == nil,
       stream.request.isPlainGet
     else { return false }

@@ -278,7 +278,7 @@ extension Exchange {
     exchange.request = httpStream.stream.request
     if let id = exchange.acceptedID { exchange.id = id }
     exchange.recordForwarding()
-    httpStream.current.begin(exchange.id, trace: exchange.trace)
+    exchange.begin(as: httpStream.current)
     await exchange.runHandler(httpStream)
   }
 

@@ -52,7 +52,10 @@ final class HTTPServerContext: Sendable {
     return await Exchange.serve(transport, self)
   }
 
-  var logsRequests: Bool { configuration.accessLogLevel.map(logger.isEnabled) ?? false }
+  /// True if requests get log lines or spans, which inline responses lack.
+  var recordsRequests: Bool {
+    Tracer.process.isStarted || configuration.accessLogLevel.map(logger.isEnabled) ?? false
+  }
 
   func loopState(of loop: EventLoop) -> LoopState { loopStates[loop.index] }
 

@@ -65,6 +65,9 @@ public final class HTTPRoute: Sendable {
   private let byClass: [Counter]
   private let durations: Histogram
 
+  /// The name without the method.
+  var pattern: String { String(name.drop { $0 != " " }.dropFirst()) }
+
   /// Registers the metrics of the route, or finds existing ones.
   public init(_ name: String, server: String, registry: MetricRegistry) {
     self.name = name

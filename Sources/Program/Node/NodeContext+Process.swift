@@ -1,7 +1,10 @@
 import CommandLine
+import Core
 package import Disk
 import Features
+import Glibc
 import Membership
+import OTLP
 package import Observability
 import Projections
 package import Runtime
@@ -46,7 +49,7 @@ extension NodeContext {
       logger: logger("lifecycle"))
     let renewal: [any Service] = provided(ListenerTLS.self).isEmpty ? [] : [CertificateRenewal(context: self)]
     let group = try ServiceGroup(
-      services: [eventLoops] + renewal + services, logs: logs, health: health, limits: limits,
+      services: [eventLoops] + tracing() + renewal + services, logs: logs, health: health, limits: limits,
       manager: manager)
     for step in reloadSteps { group.onReload(step.name) { _ = try await loops.pool.perform(step.run) } }
     return group
@@ -58,6 +61,28 @@ extension NodeContext {
     let drain: [any Service] =
       shutdown.drainDelay > .zero ? [DrainDelay(delay: shutdown.drainDelay, context: self)] : []
     return try serviceGroup(services + drain, stopWithin: shutdown.drainDelay + shutdown.deadline)
+  }
+
+  /// The exporter of spans, if the environment names a collector.
+  ///
+  /// A mistake in the variables only turns tracing off, because an orchestrator may set the variables for all its programs.
+  private func tracing() -> [any Service] {
+    let logger = logger("tracing")
+    do {
+      guard var settings = try TracingSettings(reading: { getenv($0).map { String(cString: $0) } }) else {
+        return []
+      }
+      let defaults = [
+        "service.name": "varve", "service.version": VarveVersion.text,
+        "service.instance.id": "\(UUID.random())",
+        "host.name": LockHolder.current(time: time).host,
+      ]
+      settings.resource.merge(defaults) { given, _ in given }
+      return [try SpanExporter(settings, of: .process, on: loops, metrics: metrics, logger: logger)]
+    } catch {
+      logger.error("tracing is off", ["cause": .error(error)])
+      return []
+    }
   }
 
   /// True while a leader stops in order to come back as a follower.

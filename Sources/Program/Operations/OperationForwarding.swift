@@ -37,7 +37,7 @@ struct ForwardedOperation: Codable, Sendable {
 
   var operation, request: String
   let requestID: String
-  var idempotencyKey, position, traceparent: String?
+  var idempotencyKey, position: String?
   let credential: Credential
   var stream = UInt64.random(in: 0...UInt64.max)
 }
@@ -98,7 +98,7 @@ final class OperationForwarding: Sendable {
     return ForwardedOperation(
       operation: route.name, request: request.text(), requestID: call.origin.id,
       idempotencyKey: call.origin.idempotencyKey, position: call.origin.position,
-      traceparent: call.origin.trace?.description, credential: await gate.credential(of: call.caller))
+      credential: await gate.credential(of: call.caller))
   }
 
   private func run(_ route: OperationRoute, _ request: JSONValue, _ call: Call, on name: String) async throws
@@ -273,7 +273,6 @@ final class OperationForwarding: Sendable {
     var origin = RequestOrigin(caller, id: message.requestID)
     origin.idempotencyKey = message.idempotencyKey
     origin.position = message.position
-    origin.trace = message.traceparent.flatMap { TraceParent($0.utf8) }
     let outcome = try await gate.api.perform(operation, try Self.json(message.request), from: origin) {
       let piece = try await exchange(nil)
       return piece.isEmpty ? nil : piece

@@ -1,12 +1,13 @@
 import Core
 import Node
+import OTLP
 import Observability
 import Operations
 import Runtime
 import TestKit
 
 /// Outside text in logs and metrics: level specifications, request identifiers, Accept headers,
-/// label values, and text in log lines. The first byte chooses.
+/// OpenTelemetry's variables, label values, and text in log lines. The first byte chooses.
 let telemetryFuzz = FuzzTarget(name: "telemetry") { bytes in
   guard let choice = bytes.first else { return }
   let rest = UnsafeRawBufferPointer(rebasing: bytes[1...])
@@ -19,7 +20,8 @@ let telemetryFuzz = FuzzTarget(name: "telemetry") { bytes in
     }
   case 1:
     if let trace = TraceParent(text.utf8) {
-      precondition(TraceParent(trace.description.utf8) == trace && trace.traceID.utf8.count == 32)
+      precondition(
+        TraceParent(trace.description.utf8) == trace && trace.description.utf8.count == TraceParent.byteCount)
     }
     let fromBytes = RequestID(accepting: rest.bytes)
     let fromText = RequestID(accepting: text)
@@ -27,6 +29,15 @@ let telemetryFuzz = FuzzTarget(name: "telemetry") { bytes in
     if let fromText { precondition(fromText.description == text && text.utf8.count <= 64) }
   case 2:
     _ = ExpositionFormat(accept: text)
+    for suffix in ["_ENDPOINT", "_HEADERS", "_ATTRIBUTES", "_ARG", "_SIZE"] {
+      let others = ["OTEL_EXPORTER_OTLP_ENDPOINT": "http://collector", "OTEL_TRACES_SAMPLER": "traceidratio"]
+      guard let settings = try? TracingSettings(reading: { $0.hasSuffix(suffix) ? text : others[$0] }) else {
+        continue
+      }
+      let tracer = Tracer()
+      tracer.start(settings.sampler, settings.limits) {}
+      tracer.beginRequest("fuzz", from: nil).end()
+    }
   case 3:
     labels(text)
   default:

@@ -153,7 +153,7 @@ import Testing
   func readsThisVersionAndLaterOnes(header: String) throws {
     let parent = try #require(TraceParent(header.utf8))
     #expect(parent.description == "00-\(Self.trace)-\(Self.span)-01")
-    #expect(parent.traceID == Self.trace)
+    #expect(parent.traceID.description == Self.trace)
   }
 
   @Test(arguments: [

@@ -29,6 +29,9 @@ struct Varve_Call_V1_Calls: Protobuf.Message {
       set { self._request = newValue.isEmpty ? nil : newValue }
     }
 
+    /// The caller's span, as in the header of W3C Trace Context; empty if the call belongs to no trace.
+    var traceparent: String = ""
+
     private var _request: ByteBuffer?
 
     init() {}
@@ -37,6 +40,7 @@ struct Varve_Call_V1_Calls: Protobuf.Message {
       .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.id)),
       .plain(2, .string, MemoryLayout<Self>.offset(of: \.method)),
       .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._request)),
+      .plain(4, .string, MemoryLayout<Self>.offset(of: \.traceparent)),
     ])
   }
 

@@ -30,6 +30,7 @@ struct RelayedRequest: Sendable {
     for name in Self.ownFields { head.fields.remove(name) }
     // The leader can refuse an upload before the client sends it.
     head.fields.append(["Connection": "close", "Expect": "100-continue", "X-Request-Id": "\(exchange.id)"])
+    if let trace = exchange.span.context { head.fields.set("traceparent", trace.description) }
     if let body { head.fields.append(body.fields) }
     HTTP1Writer.append(head, body: body == nil ? exchange.bodyLength : .unknown, to: &output)
     // If a pipe takes nothing more, the response or its absence tells the reason.

@@ -148,7 +148,7 @@ public struct LoggingContext: Sendable {
   public var serving: CurrentRequest?
   var boundProvenance: Provenance?
 
-  var provenance: Provenance { boundProvenance ?? Provenance(trace: serving?.trace) }
+  var provenance: Provenance { boundProvenance ?? serving?.provenance ?? Provenance() }
 
   public init(requestID: RequestID? = nil, fields: LoggingFields = [:]) {
     self.requestID = requestID
@@ -190,13 +190,20 @@ public struct LoggingContext: Sendable {
 /// The current request of a task that serves many, such as a connection's. Binding a task-local value per
 /// request costs too much, so it is bound once per connection and this reference changes.
 public final class CurrentRequest: Sendable {
-  private let current = LockedValue<(id: RequestID?, trace: TraceParent?)>((nil, nil))
+  private let current = LockedValue<(id: RequestID?, provenance: Provenance)>((nil, Provenance()))
 
   public init() {}
 
   /// Nil before the first request; keeps the previous request until the next one begins.
   public var id: RequestID? { current.withLock { $0.id } }
-  public var trace: TraceParent? { current.withLock { $0.trace } }
+  public var provenance: Provenance { current.withLock { $0.provenance } }
 
-  public func begin(_ id: RequestID?, trace: TraceParent? = nil) { current.withLock { $0 = (id, trace) } }
+  public func begin(_ id: RequestID?, trace: TraceParent? = nil) {
+    current.withLock { $0 = (id, Provenance(trace: trace)) }
+  }
+
+  /// Names the principal of the request that the current task serves, for the rest of that request.
+  public static func attribute(to actor: String) {
+    LoggingContext.current?.serving?.current.withLock { $0.provenance.actor = actor }
+  }
 }

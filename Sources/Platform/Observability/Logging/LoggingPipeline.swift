@@ -181,7 +181,7 @@ final class LoggingCore: Sendable {
   {
     let context = LoggingContext.current
     var contextFields = context?.fields ?? [:]
-    if let trace = context?.provenance.trace { contextFields.append("trace_id", .string(trace.traceID)) }
+    if let trace = context?.provenance.trace { contextFields.append("trace_id", .describing(trace.traceID)) }
     LineBuffer.with { line in
       renderer.render(
         LoggingRecord(

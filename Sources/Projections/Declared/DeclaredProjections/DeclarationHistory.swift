@@ -423,20 +423,3 @@ extension Message {
 extension ByteBuffer {
   var utf8Text: String { withReadableBytes { String(decoding: $0, as: UTF8.self) } }
 }
-
-extension Record {
-  func header(_ name: String) -> String? { headers.last { $0.key.hasSameBytes(as: name) }?.value?.utf8Text }
-}
-
-extension RecordView {
-  func header(_ name: String) -> ByteBuffer? {
-    var headers = headers
-    while let header = headers.next() {
-      guard header.key.byteCount == name.utf8.count, header.name == name, let value = header.value else {
-        continue
-      }
-      return ByteBuffer(copying: value)
-    }
-    return nil
-  }
-}

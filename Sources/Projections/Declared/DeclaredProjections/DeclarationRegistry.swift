@@ -446,6 +446,8 @@ public final class DeclarationRegistry: TableRegistry {
 
   /// - Parameter check: no topic changes between this check and the append.
   func append(_ records: [Record], after check: () throws -> Void = {}) async throws {
+    var records = records
+    for index in records.indices { records[index].add(Provenance.current) }
     var settings = TopicSettings()
     // A declaration contains the descriptors of its events.
     settings.recordBytesMaximum = 3 << 20

@@ -64,6 +64,7 @@ struct DecodedEvents: Sendable {
   var decided: [Int: ByteBuffer] = [:]
   /// The digests of the guard's rounds, each with the index of the round's last event.
   var digests: [(last: Int, digest: BatchDigest)] = []
+  var traced = TracedEvents()
   fileprivate var typeIndexes: [String: Int] = [:]
   fileprivate var bytes = 0
 
@@ -198,6 +199,7 @@ final class HandlerDecoder {
             output.decided[output.events.count] = header
           }
         }
+        output.traced.add(record, of: partition)
         let type = output.index(ofType: decoder.type ?? "")
         output.events.append(
           .init(

@@ -349,10 +349,10 @@ final class TablesApplier {
       try await store.write(orThrow: { $0 as any Error }) { tables in
         if store.isPostgres { try await requireKnownPositions(tables) }
         while true {
+          let began = Tracer.process.now
           var new = state
           _ = try await write(&chunk, range, endingAt: nil, to: tables, &new)
-          state = new
-          counts?.record(chunk.decoded, range)
+          advance(to: new, by: range, of: chunk.decoded, since: began)
           if chunk.boundary >= commitBoundary { break }
           if !chunk.decoded.isFull { try await store.loop.sleep(for: Self.lookupInterval) }
           chunk = try await nextChunk()
@@ -456,6 +456,7 @@ final class TablesApplier {
   private func commit(_ body: (Tables, inout TablesState) async throws -> (DecodedEvents, Range<Int>))
     async throws
   {
+    let began = Tracer.process.now
     var new = state
     let (decoded, applied) = try await store.write(orThrow: { $0 as any Error }) { tables in
       if store.isPostgres { try await requireKnownPositions(tables) }
@@ -476,10 +477,21 @@ final class TablesApplier {
       keys?.add(runner.writer.changes, of: declaration, rejects: new.rejected > state.rejected)
       if keys != nil && runner.writer.hasDroppedChanges { keys = .unknown }
     }
-    state = new
-    counts?.record(decoded, applied)
+    advance(to: new, by: applied, of: decoded, since: began)
     try generation?.recordCommit(new)
     if runner.writer.hasDroppedChanges { try await reconcileChanges() }
+  }
+
+  /// Only the tables in use have metrics and spans. A build applies old events, and must not add spans to their traces.
+  private func advance(
+    to new: TablesState, by range: Range<Int>, of decoded: DecodedEvents, since began: Timestamp?
+  ) {
+    defer { state = new }
+    guard let counts else { return }
+    counts.record(decoded, range)
+    decoded.traced.recordProcessing(by: declaration.name, since: began) { partition, offset in
+      state.positions[partition, default: 0] <= offset && offset < new.positions[partition, default: 0]
+    }
   }
 
   private func write(

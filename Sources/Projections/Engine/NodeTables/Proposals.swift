@@ -33,7 +33,8 @@ where Decider.Command: Codable, Decider.DomainError: Codable {
     try await forwarding.start(scope, onFollowers: isSpread) { proposal, _ in
       // Declining lets the leader of the cluster take the command at once, instead of after a timeout.
       if !forwarding.isLeading && lacksDatabase() { return nil }
-      return try await proposal.provenance.bind { try await execute(proposal, in: service) }
+      let provenance = Provenance.current.by(proposal.provenance.actor)
+      return try await provenance.bind { try await execute(proposal, in: service) }
     }
     let domain = service.domain
     let count = service.positions.count
@@ -41,7 +42,8 @@ where Decider.Command: Codable, Decider.DomainError: Codable {
       let follower =
         isSpread ? forwarding.follower(leading: domain.partition(of: command, among: count)) : nil
       if follower == nil && forwarding.isLeading { return nil }
-      return await send(Proposal(command: command, id: id, provenance: .current), preferring: follower)
+      let provenance = ProposalProvenance(actor: Provenance.current.actor)
+      return await send(Proposal(command: command, id: id, provenance: provenance), preferring: follower)
     }
   }
 
@@ -107,7 +109,12 @@ where Decider.Command: Codable, Decider.DomainError: Codable {
 package struct Proposal<Command: Codable & Sendable>: Codable, Sendable {
   let command: Command
   let id: ByteBuffer?
-  let provenance: Provenance
+  let provenance: ProposalProvenance
+}
+
+/// The part of a command's provenance that the envelope of a call lacks.
+struct ProposalProvenance: Codable, Sendable {
+  let actor: String?
 }
 
 /// The wire form of an `AcceptedCommand` or a `CommandError`. Failures of the leader's engine become text,

@@ -3,7 +3,7 @@ public import Core
 import Crypto
 import EventLog
 public import JSON
-public import Observability
+import Observability
 import Runtime
 
 /// The node, the caller and the streams that the work of an operation uses.
@@ -111,7 +111,7 @@ public struct RequestOrigin: Sendable {
   public let id: String
   public var idempotencyKey: String?
   public var position: String?
-  public var trace = Provenance.current.trace
+  let trace = Provenance.current.trace
   /// The node of the cluster that is to respond, from `X-Varve-Node`.
   public var node: String?
 

@@ -99,8 +99,12 @@ extension SyncConnection {
     defer { responseMemory?.resize(to: 0) }
     var response: ByteBuffer
     var failure: RPCError?
+    let span = Tracer.process.beginRequest("sync", from: Provenance.current.trace)
+    defer { span.end(after: method, failure) }
     do throws(RPCError) {
-      let result = try await self.result(of: method, parameters, &chunks)
+      let result = try await Provenance(trace: span.context).bind { () throws(RPCError) in
+        try await self.result(of: method, parameters, &chunks)
+      }
       response = .response(id: id, result)
       // Clients ignore longer frames, and would wait for the response.
       if response.count > SyncLimits.frameBytesMaximum {
@@ -175,5 +179,21 @@ extension SyncConnection {
   private func subscribedSpace(_ text: String) -> SpaceID? {
     guard let space = SpaceID(named: text), isSubscribed(to: space) else { return nil }
     return hasExpiredGrant(for: space, now: loop.time.wall.seconds) ? nil : space
+  }
+}
+
+extension Span {
+  fileprivate func end(after method: String, _ failure: RPCError?) {
+    // Clients can invent methods, which must not become names.
+    if failure?.code != .methodNotFound {
+      rename("sync/\(method)")
+      add(["rpc.method": .string(method)])
+    }
+    add(["rpc.system": "betterbase", "rpc.service": "sync"])
+    if let code = failure?.code {
+      add(["varve.refusal": .string(code.rawValue)])
+      if code == .internal { fail(code.rawValue) }
+    }
+    end()
   }
 }

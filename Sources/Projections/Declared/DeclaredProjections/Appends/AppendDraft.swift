@@ -2,6 +2,7 @@ import Core
 import Database
 import EventFields
 import EventLog
+import Observability
 import Projections
 import Publishing
 
@@ -109,6 +110,7 @@ struct AppendDraft {
         if input.isGuarded { receipt.versions = [numbers[index]] }
         record.headers.append(RecordHeader(key: Receipt.header, value: receipt.bytes))
       }
+      record.add(Provenance(trace: pending.trace))
       records.append(record)
       origins.append((verdicts.count, index))
     }

@@ -116,7 +116,9 @@ final class Appender: @unchecked Sendable {
       }
       var options = AppendOptions(expectedNext: expected)
       options.acceptedBy = expected == nil ? nil : projection.name.text
+      let began = Tracer.process.now
       let receipt = try await log.partition(draft.partition).append(draft.records, options)
+      TracedEvents(draft.records, from: receipt.first.value, of: draft.partition).recordAppend(since: began)
       end?[draft.partition] = receipt.next.value
       return draft.outcomes(from: receipt.first)
     } catch {

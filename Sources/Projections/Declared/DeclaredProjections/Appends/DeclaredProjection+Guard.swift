@@ -2,6 +2,7 @@ import Core
 import Declarations
 import EventFields
 import EventLog
+import Observability
 import Projections
 public import Publishing
 import Runtime
@@ -68,10 +69,20 @@ extension DeclarationRegistry {
       let partition = try request.partition(in: topic)
       let share = try request.share(of: topic.settings)
       let receipt = Receipt(of: request, salt: salt)
-      return try await suspend {
+      let span = Span.beginCommit(to: partition, through: projection.name, under: Provenance.current.trace)
+      defer { span.end() }
+      let result = await suspend {
         projection.appends.add(
-          PendingAppend(request: request, receipt: receipt, partition: partition, share: share, waiter: $0))
-      }.get()
+          PendingAppend(
+            request: request, receipt: receipt, partition: partition, share: share, trace: span.context,
+            waiter: $0))
+      }
+      switch result {
+      case .success(.refused(let refusal)): span.add(["varve.refusal": .string(refusal.code.rawValue)])
+      case .success: break
+      case .failure: span.fail("unavailable")
+      }
+      return try result.get()
     } catch let refusal as AppendRequest.Refusal {
       return .refused(refusal)
     }
@@ -92,7 +103,8 @@ extension AppendRequest {
   fileprivate func share(of settings: TopicSettings) throws(Refusal) -> Double {
     let sizes = events.map { event -> Int in
       let headers = (event.type.map { 256 + $0.utf8.count } ?? 0) + (caller?.utf8.count ?? 0)
-      return 192 + event.key.count + (event.value?.count ?? 0) + headers
+      // The room for a trace is always counted, so that sampling cannot decide whether an event fits.
+      return 192 + 16 + TraceParent.byteCount + event.key.count + (event.value?.count ?? 0) + headers
     }
 
     if let index = sizes.firstIndex(where: { $0 > settings.recordBytesMaximum }) {

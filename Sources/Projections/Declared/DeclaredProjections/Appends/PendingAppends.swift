@@ -1,5 +1,6 @@
 import Core
 import EventLog
+import Observability
 import Projections
 import Publishing
 import Runtime
@@ -11,6 +12,7 @@ struct PendingAppend: Sendable {
   let partition: PartitionID
   /// The part of the topic's largest batch that the records take, at most a half.
   let share: Double
+  let trace: TraceParent?
   /// Gets nil if nothing was appended and the request should be sent again, and an error if the outcome is unknown.
   let waiter: Waiter<Result<AppendRequest.Outcome?, any Error>>
 }

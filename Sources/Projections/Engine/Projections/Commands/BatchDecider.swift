@@ -17,6 +17,8 @@ struct DecidedBatch {
   /// True if the next command did not fit.
   var isFull = false
   var isAppended = false
+  /// Set once the batch is appended.
+  var traced = TracedEvents()
 
   /// The offset after the last event.
   var next: Int64 { first + Int64(records.count) }

@@ -69,8 +69,13 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     guard partition.acceptsAppends else { throw .unavailable(.log(.notLeader), isCertain: true) }
     let key = domain.key(of: command)
     let isEarly = domain.dependsOnKeyAlone(command)
+    var provenance = Provenance.current
+    let span = Span.beginCommit(to: partition.id, through: domain.name, under: provenance.trace)
+    defer { span.end() }
+    provenance.trace = span.context
     let response: Command.Response = await suspend { waiter in
-      let submitted = Command(command, id: id, key: key, since: time.monotonic, waiter: waiter)
+      let submitted = Command(
+        command, id: id, key: key, since: time.monotonic, provenance: provenance, waiter: waiter)
       switch inbox.add(submitted, isEarly: isEarly) {
       case .queued: break
       case .refused(let error): waiter.resume(returning: .failure(.unavailable(error, isCertain: true)))
@@ -78,6 +83,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
         waiter.resume(returning: .failure(.overloaded(ofKey: ofKey, maximum: maximum)))
       }
     }
+    if case .failure(.unavailable) = response { span.fail("unavailable") }
     return try response.get()
   }
 
@@ -162,6 +168,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
 
   /// Makes one attempt at the commands, in one database transaction.
   private func write(_ commands: [Command], as batch: inout DecidedBatch) async throws(EngineError) {
+    let began = Tracer.process.now
     let tables = try await writer.begin()
     do throws(EngineError) {
       try await decide(commands, into: &batch, tables)
@@ -176,6 +183,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       try await writer.confirmEnd(at: batch.next)
     } else {
       metrics.batchCommands.observe(UInt64(commands.count))
+      batch.traced.recordProcessing(by: domain.name, since: began) { _, _ in true }
     }
   }
 
@@ -200,11 +208,14 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   {
     let early = EarlyDecisions(of: inbox, by: decider, on: tables, notBefore: batch.newestTime)
     early.start(on: loop)
+    let began = Tracer.process.now
     do { try await writer.append(batch) } catch {
       await early.stop()
       throw .log(error)
     }
     batch.isAppended = true
+    batch.traced = TracedEvents(batch.records, from: batch.first, of: partition.id)
+    batch.traced.recordAppend(since: began)
     await early.stop()
     do { try early.storeVerdicts(validAt: batch.next) } catch { throw .database(error) }
   }

@@ -82,10 +82,10 @@ class PendingCommand: @unchecked Sendable {
   let key: ByteBuffer
   /// The time of arrival.
   let since: MonotonicInstant
-  /// The trace and the actor, captured from the task that submits the command.
-  let provenance = Provenance.current
+  let provenance: Provenance
 
-  init(id: ByteBuffer?, key: ByteBuffer, since: MonotonicInstant) {
+  init(id: ByteBuffer?, key: ByteBuffer, since: MonotonicInstant, provenance: Provenance) {
+    self.provenance = provenance
     self.id = id
     self.key = key
     self.since = since

@@ -7,8 +7,6 @@ import Runtime
 /// The log records of one accepted command. Their headers hold the event type, the command id and the
 /// provenance, and the last record also holds the reply.
 package struct EncodedCommand {
-  private static let actorHeader = "varve_actor"
-
   let records: [Record]
   /// The encoded reply; nil without a command id, as no retry can ask for it.
   let reply: ByteBuffer?
@@ -35,12 +33,7 @@ package struct EncodedCommand {
       let isLast = index == events.count - 1
       var record = try Self.record(
         events[index].key, events[index].event.message, id: id, reply: isLast ? encodedReply : nil, at: now)
-      if let trace = provenance.trace {
-        record.headers.append(RecordHeader(key: TraceParent.headerName, value: ByteBuffer(trace.description)))
-      }
-      if let actor = provenance.actor {
-        record.headers.append(RecordHeader(key: Self.actorHeader, value: ByteBuffer(actor)))
-      }
+      record.add(provenance)
       bytes += Self.byteCount(record)
       encoded.append(record)
     }

@@ -1,4 +1,5 @@
 import Core
+import Observability
 import Runtime
 
 /// A command on its way through a command processor, with its caller.
@@ -31,11 +32,12 @@ final class SubmittedCommand<Decider: Domain>: PendingCommand, @unchecked Sendab
 
   init(
     _ command: Decider.Command, id: ByteBuffer?, key: ByteBuffer, since: MonotonicInstant,
+    provenance: Provenance,
     waiter: Waiter<Response>
   ) {
     self.command = command
     self.waiter = waiter
-    super.init(id: id, key: key, since: since)
+    super.init(id: id, key: key, since: since, provenance: provenance)
   }
 
   /// Casts a command from an inbox, which holds the commands of one domain only.

@@ -86,6 +86,7 @@ struct EventReader<Event: DomainEvent> {
         throw EventError(partition, view.offset, .undecodable(type: recent.name.text, error))
       }
       output.positions.append(position)
+      output.traced.add(view, of: partition)
     }
     if let command, let reply { output.append(.reply(reply, to: command, position)) }
     if EngineTables.isPruned(at: position) { output.append(.pruning(position)) }
@@ -126,6 +127,7 @@ public struct EventBatch<Event: Sendable>: Sendable {
   @usableFromInline var positions: [EventPosition] = []
   /// Engine records, each with the number of events before it.
   private(set) var engineRecords: [(after: Int, record: EngineRecord)] = []
+  var traced = TracedEvents()
   /// The offset of the first record read.
   private(set) var first: Int64
   /// The offset after the last record read.
@@ -153,6 +155,7 @@ public struct EventBatch<Event: Sendable>: Sendable {
     events.removeAll(keepingCapacity: true)
     positions.removeAll(keepingCapacity: true)
     engineRecords.removeAll(keepingCapacity: true)
+    traced = TracedEvents()
     first = offset
     next = offset
     failure = nil

@@ -154,6 +154,7 @@ public final class ProjectionEngine: Sendable {
         EventApplier(projection: domain, partition: partition.id),
         into: tables.isSpread ? tables.store.withOwnWriter() : tables.store, from: source,
         skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition.id), time: time)
+      applier.recordsSpans = true
       let inbox = CommandInbox(limits)
       let writer: any BatchWriter =
         if let journal = tables.journal {

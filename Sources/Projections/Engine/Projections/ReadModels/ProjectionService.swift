@@ -40,6 +40,7 @@ public final class ProjectionService<Followed: Projection>: RunningProjection, S
         PartitionApplier(
           EventApplier(projection: projection, partition: partition), into: tables.store, from: source,
           skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition), time: time))
+      applier.value.recordsSpans = true
       let task = tables.loop.spawn { [self] in await follow(applier.value) }
       tasks.withLock { $0.append(task) }
     }

@@ -12,6 +12,9 @@ final class PartitionApplier<Applied: Projection> {
   /// Events per transaction; the last log batch may exceed it.
   var eventsPerTransaction = 4096
 
+  /// True for the tables in use. A rebuild applies old events, and must not add spans to their traces.
+  var recordsSpans = false
+
   let eventApplier: EventApplier<Applied>
   let store: Store
   let source: any EventSource
@@ -164,6 +167,8 @@ final class PartitionApplier<Applied: Projection> {
     _ batch: EventBatch<Applied.Event>, _ offsets: Range<Int64>,
     isolating failure: (index: Int, cause: DatabaseError)? = nil
   ) async throws(DatabaseError) {
+    let began = Tracer.process.now
+    var applied = offsets.lowerBound..<offsets.lowerBound
     let reached = try await store.write { tables throws(DatabaseError) in
       // Another node may share the tables and be ahead.
       let position = try await self.lockPosition(in: tables)
@@ -176,12 +181,15 @@ final class PartitionApplier<Applied: Projection> {
         skips = SkippedEvents()
         skips.add(self.partition, batch.positions[index].offset)
       }
-      try await self.eventApplier.apply(
-        batch, max(position, offsets.lowerBound)..<offsets.upperBound, skips: skips, to: tables)
+      applied = max(position, offsets.lowerBound)..<offsets.upperBound
+      try await self.eventApplier.apply(batch, applied, skips: skips, to: tables)
       try EngineTables.setPosition(self.partition, offsets.upperBound, tables.writer)
       // The projection has passed the event at which it had stopped.
       if self.mayHaveFailure { try EngineTables.clearFailure(self.partition, tables.writer) }
       return offsets.upperBound
+    }
+    if recordsSpans {
+      batch.traced.recordProcessing(by: eventApplier.projection.name, since: began) { applied.contains($1) }
     }
     if reached > next { mayHaveFailure = false }
     let last = batch.index(of: offsets.upperBound) - 1
