@@ -6,7 +6,7 @@ import Runtime
 
 /// An operator's view of files, with the disks as they were when it was created. It reads no chunks and checks no permissions.
 public struct FileInspector: Sendable {
-  private let service: FileService
+  let service: FileService
   private let rules: RedundancyRules
   private let diskNames: [DiskNumber: String]
   /// True if no stripe of the file system is known to lack a chunk.

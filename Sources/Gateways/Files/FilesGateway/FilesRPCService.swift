@@ -224,6 +224,7 @@ public final class FilesRPCService: Sendable {
           call, FileOperationError(.notPermitted, "\(call.path.method) needs the role admin"))
       }
     }
+    CurrentRequest.attribute(to: name)
     return user
   }
 }

@@ -72,6 +72,7 @@ public final class FilesHTTPHandler: HTTPHandler, FilesResponder {
     if head.method == .options { return options }
     let user = try authenticate(head)
     exchange.identify(user: user.name)
+    CurrentRequest.attribute(to: user.name)
     let request = try FileRequest(head, path: try ResourcePath(parsing: head.path), user: user, server: self)
     if user.role == .readonly && (Self.changingMethods.contains(method) || request.path.isStaging) {
       throw HTTPError.forbidden("the user may only read")

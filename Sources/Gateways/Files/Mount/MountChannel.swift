@@ -114,7 +114,7 @@ final class MountChannel: @unchecked Sendable {
   func spawn(_ body: @escaping @Sendable () async -> Void) -> Task<Void, Never> {
     tasks += 1
     return loop.spawn { [self] in
-      await body()
+      await Provenance(actor: mount.options.principal).bind(body)
       tasks -= 1
       if tasks == 0 && hasEnded { await close() }
     }

@@ -5,6 +5,8 @@ public struct MountOptions: Hashable, Sendable {
   /// The first column of `df` and of /proc/mounts.
   public var source = "varve"
   public var isReadOnly = false
+  /// The principal that the events name, for a mount within the node. The node knows the principal of any other mount by its key.
+  public var principal: String?
   /// Lets all users access the files, as their permissions say; otherwise only the user who mounted. Other users than root
   /// need `user_allow_other` in /etc/fuse.conf.
   public var allowsOthers = geteuid() == 0

@@ -12,7 +12,9 @@ enum FilesCommands {
       """,
     [
       .command(FileStoreCommand.self), .command(FileRetrieveCommand.self), .command(FileListCommand.self),
-      .command(FileDeleteCommand.self), .command(FileRestoreCommand.self), .command(FileStatsCommand.self),
+      .command(FileDeleteCommand.self), .command(FileRestoreCommand.self),
+      .command(FileWhoDeletedCommand.self),
+      .command(FileStatsCommand.self),
       .command(FileChownCommand.self), .command(FileImportCommand.self), .command(FileHealthCommand.self),
       .command(FileVerifyCommand.self), .command(FileRepairCommand.self),
       .command(FileSalvageCommand.self), FileDiskCommands.node, FileSnapshotCommands.node,

@@ -110,7 +110,10 @@ struct MountsFeature: NodeFeature {
             "hint": .string("`varve files chown \(user.user):\(user.group) /` gives it to this user"),
           ])
       }
-      let mount = try await Mount(at: directory, of: client, on: scope.loops, logger: scope.logger)
+      var options = MountOptions()
+      options.principal = FileIdentities.localUser
+      let mount = try await Mount(
+        at: directory, of: client, options: options, on: scope.loops, logger: scope.logger)
       scope.onStop { _ in await mount.unmount() }
     }
   }

@@ -1,5 +1,5 @@
 import Core
-import FileService
+package import FileService
 import Namespace
 package import Runtime
 
@@ -160,6 +160,40 @@ package enum TreeAPI {
       deleted = name.deleted
       hasOtherNames = name.file.links > 0
     }
+  }
+
+  package struct RemovalsRequest: Codable, Sendable {
+    let path: String
+    /// The number of removals of the path itself to find; 1 by default.
+    let limit: Int?
+
+    package init(path: String, limit: Int?) {
+      self.path = path
+      self.limit = limit
+    }
+  }
+
+  package struct Removal: Codable, Sendable {
+    /// The path of the request, or one of its directories.
+    package let path: String
+    package let change: PathRemoval.Kind
+    package let time: Timestamp
+    /// Null if the event names no principal.
+    package let principal: String?
+    /// The offset of the event in the topic `files`.
+    package let offset: Int64
+
+    init(_ removal: PathRemoval) {
+      path = removal.path
+      change = removal.kind
+      time = removal.time
+      principal = removal.actor
+      offset = removal.offset
+    }
+  }
+
+  package struct Removals: Codable, Sendable {
+    package let items: [Removal]
   }
 
   package struct Deletions: Codable, Sendable {

@@ -3,6 +3,7 @@ import CommandLine
 import Core
 import Database
 import Disk
+import EventLog
 import Features
 import FileInterface
 import FileService
@@ -10,11 +11,14 @@ import FilesOnCluster
 import HTTP
 import Namespace
 import Node
+import Projections
 import Runtime
 
 /// The operations that browse and rearrange directories. Like `ContentOperations`, they bypass the files' permissions.
 package enum TreeOperations {
-  static let all: [AnyNodeOperation] = [list, show, layout, deletions, createDirectory, rename, delete]
+  static let all: [AnyNodeOperation] = [
+    list, show, layout, deletions, removals, createDirectory, rename, delete,
+  ]
 
   private static let example = TreeAPI.Path("/videos")
   /// While stripes lack chunks, a request examines this many to find out which files are affected.
@@ -134,6 +138,24 @@ package enum TreeOperations {
         return TreeAPI.Deletions(
           items: items, next: names.count > items.count ? next : nil, keptSeconds: call.deletedKeptSeconds)
       }
+    }
+  }
+
+  package static let removals = NodeOperation(
+    "files who-deleted", .get, "/files/removals", right: .node,
+    "Find the principals that have deleted, moved or replaced a path or its directories, the newest first.",
+    example: TreeAPI.RemovalsRequest(path: "/videos/holiday.mp4", limit: nil), subject: ["path"]
+  ) { (request, call) -> TreeAPI.Removals in
+    guard request.path.beginsWithSlash else { throw CommandFailure(.usage, "path must begin with /") }
+    let limit = request.limit ?? 1
+    guard (1...FileInspector.removalsMaximum).contains(limit) else {
+      throw CommandFailure(.usage, "limit must be from 1 to \(FileInspector.removalsMaximum)")
+    }
+    return try await call.withFiles(about: request.path) { files in
+      let topic = try await call.node.log().topic(TopicName(NamespaceDomain.topicText))
+      let found = try await FileInspector(files.service).removals(
+        of: request.path, in: topic.partitions[0], maximum: limit)
+      return TreeAPI.Removals(items: found.map(TreeAPI.Removal.init))
     }
   }
 

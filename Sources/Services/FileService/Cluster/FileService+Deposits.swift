@@ -82,6 +82,7 @@ extension FileService {
     }
     let kept = stripes.prefix { $0 != nil }.compactMap(\.self)
     let now = clock.now()
+    if !kept.isEmpty { file.noteWriter() }
     file.withBuffer { for stripe in kept { $0.append(FileStripe(stripe), time: now) } }
     garbage.add(stripes.dropFirst(kept.count).compactMap(\.self))
     counters.writtenBytes.add(kept.count * stripeBytes, ordering: .relaxed)

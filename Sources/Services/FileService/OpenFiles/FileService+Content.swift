@@ -35,6 +35,7 @@ extension FileService {
     var rest = bytes
     while !rest.isEmpty {
       if file.withBuffer({ $0.uncommittedStripes }) >= Self.stripesPerEvent { try await commitLocked(file) }
+      file.noteWriter()
       let stripeBytes = file.withBuffer { $0.beginChange() }
       let index = position / stripeBytes
       let start = Int(position % stripeBytes)
@@ -101,6 +102,7 @@ extension FileService {
         last = try await writeStripe(StripeBuffer(kept), index, of: file, state: (size, now))
       }
     }
+    file.noteWriter()
     apply(to: file) { $0.truncate(to: size, last: last, time: now) }
     try await commitLocked(file)
   }
@@ -112,6 +114,7 @@ extension FileService {
     defer { file.mutex.unlock() }
     await file.awaitStoring()
     let now = clock.now()
+    file.noteWriter()
     apply(to: file) { $0.truncate(to: 0, time: now) }
     openFiles.discarded.remove(file.inode)
     // The truncation is committed at once in two cases: if the log refuses commands, since a later error
@@ -140,7 +143,10 @@ extension FileService {
     if removes || zeroes { try await zero(range, of: file) }
     let extends = !keepsSize && range.upperBound > file.attributes.size
     let now = clock.now()
-    if extends { apply(to: file) { $0.truncate(to: range.upperBound, time: now) } }
+    if extends {
+      file.noteWriter()
+      apply(to: file) { $0.truncate(to: range.upperBound, time: now) }
+    }
     // The change is committed at once, because clients do not repeat fallocate(2) after a crash.
     if removes || zeroes || extends { try await commitRequest(to: file) }
   }
@@ -196,6 +202,7 @@ extension FileService {
         let content = start..<start + UInt64(try await contentBytes(of: stripe.index, in: file))
         let part = content.clamped(to: range)
         if part == content {
+          file.noteWriter()
           apply(to: file) { $0.punch(stripe.index, time: now) }
         } else if content.overlaps(range) {
           try await write(zeros(part.count), to: file, at: part.lowerBound)
@@ -484,7 +491,11 @@ extension FileService {
     }
     if let first = change.removedFrom { replaced += try await stripes(of: file.inode, from: first) }
     let result: FileAttributes
-    do { result = try await self.change(.write(change)) } catch {
+    do throws(FileOperationError) {
+      result = try await file.provenance.bind { () throws(FileOperationError) in
+        try await self.change(.write(change))
+      }
+    } catch {
       file.withBuffer { $0.commitFailed(change, replaced: replaced, error) }
       throw error
     }
@@ -493,6 +504,7 @@ extension FileService {
       for stripe in change.stripes { state.unsynced[stripe.index] = nil }
     }
     apply(to: file) { $0.commitSucceeded(change, replaced: replaced, result: result) }
+    file.state.withLock { if !$0.buffer.isModified { $0.writers = [] } }
   }
 
   /// Commits the removal of content before a change that may open a file or directory to other users, or give a file their rights.

@@ -1,6 +1,7 @@
 import Chunks
 import Core
 import Namespace
+import Observability
 import Runtime
 
 /// A file that is open, shared by all its handles.
@@ -15,6 +16,8 @@ final class OpenFile: Sendable {
     /// True if a call has failed for lack of disks or space while a truncation was not committed. The `close`
     /// that follows must not commit the truncation.
     var isReplacementRefused = false
+    /// The principals of the changes that are not committed. Any task may commit these changes.
+    var writers: Set<String> = []
     /// The offset after the last read.
     var readEnd: UInt64 = 0
     /// Tasks that wait until stripes are stored.
@@ -44,6 +47,18 @@ final class OpenFile: Sendable {
   var coding: StripeCoding { withBuffer { $0.coding } }
   var isModified: Bool { withBuffer { $0.isModified } }
   var isClosed: Bool { state.withLock { $0.handles == 0 } }
+
+  /// Records that the current request changes the content. The caller holds the mutex, or is the only user of the file.
+  func noteWriter() {
+    guard let actor = Provenance.current.actor else { return }
+    state.withLock { _ = $0.writers.insert(actor) }
+  }
+
+  /// The provenance for the event that commits the changes.
+  var provenance: Provenance {
+    let writers = state.withLock { $0.writers }
+    return writers.isEmpty ? .current : Provenance.current.by(writers.sorted().joined(separator: ","))
+  }
 
   /// Clears the set-user-id bit with the next commit.
   func dropPrivileges() { withBuffer { $0.dropPrivileges() } }
