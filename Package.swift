@@ -146,13 +146,14 @@ let systemLibraries: [Target] = [
   system("CExpat", pkgConfig: "expat", debian: "libexpat1-dev"),
   system("CXXHash", pkgConfig: "libxxhash", debian: "libxxhash-dev"),
   system("CZlib", pkgConfig: "zlib", debian: "zlib1g-dev"),
-  system("CRdkafka", pkgConfig: "rdkafka", debian: "librdkafka-dev"),
   system("CPcre2", pkgConfig: "libpcre2-8", debian: "libpcre2-dev"),
   system("CNghttp2", pkgConfig: "libnghttp2", debian: "libnghttp2-dev"),
   // Their pkg-config files have flags that SwiftPM refuses, and none that is needed.
   .systemLibrary(name: "CGD", path: "Sources/Platform/System/CGD", providers: [.apt(["libgd-dev"])]),
   .systemLibrary(
     name: "CUtf8proc", path: "Sources/Platform/System/CUtf8proc", providers: [.apt(["libutf8proc-dev"])]),
+  .systemLibrary(
+    name: "CRdkafka", path: "Sources/Platform/System/CRdkafka", providers: [.apt(["librdkafka-dev"])]),
   system("CFuse", pkgConfig: "fuse3", debian: "libfuse3-dev"),
   system("CSQLite", pkgConfig: "sqlite3", debian: "libsqlite3-dev"),
   system("CPostgres", pkgConfig: "libpq", debian: "libpq-dev"),
@@ -297,7 +298,7 @@ let programs: [Target] = [
     swiftSettings: settings("varve", .off),
     linkerSettings: [
       .unsafeFlags(staticLinking + (isQuick ? ["-use-ld=lld"] : []), .when(configuration: .release)),
-      // The packages have librdkafka there.
+      // The packages have their libraries there.
       .unsafeFlags(["-Xlinker", "-rpath", "-Xlinker", "$ORIGIN/../lib/varve"]),
     ]),
   .executableTarget(

@@ -136,7 +136,7 @@ private final class TreeBuilder {
     }
     guard status == XML_STATUS_OK, refusal == nil, let root else {
       let reason = refusal ?? XML_ErrorString(XML_GetErrorCode(parser)).map { String(cString: $0) }
-      throw XMLError(reason: reason ?? "no element", offset: max(0, XML_GetCurrentByteIndex(parser)))
+      throw XMLError(reason: reason ?? "no element", offset: max(0, cexpat_byte_index(parser)))
     }
     return root
   }

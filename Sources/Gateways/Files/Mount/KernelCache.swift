@@ -200,9 +200,8 @@ final class KernelCache: Sendable {
       name.append(0)
       name.withReadableBytes { name in
         // Without removing the name: a directory may be the working directory of a program, or have a mount in it.
-        _ = fuse_lowlevel_notify_expire_entry(
-          session, directory.rawValue, name.baseAddress?.assumingMemoryBound(to: CChar.self), count,
-          FUSE_LL_EXPIRE_ONLY)
+        _ = cfuse_expire_entry(
+          session, directory.rawValue, name.baseAddress?.assumingMemoryBound(to: CChar.self), count)
       }
     case .all:
       _ = invalidateNames(session)

@@ -212,9 +212,7 @@ public final class Mount: @unchecked Sendable {
     for argument in ["varve", "-o", mountOptions] { fuse_opt_add_arg(&arguments, argument) }
     var callbacks = Self.callbacks
     let messages = FuseMessages.collect(for: logger) {
-      session = fuse_session_new(
-        &arguments, &callbacks, MemoryLayout<fuse_lowlevel_ops>.size,
-        Unmanaged.passUnretained(self).toOpaque())
+      session = cfuse_session_new(&arguments, &callbacks, Unmanaged.passUnretained(self).toOpaque())
       if session != nil && fuse_session_mount(session, directory) != 0 {
         fuse_session_destroy(session)
         session = nil
