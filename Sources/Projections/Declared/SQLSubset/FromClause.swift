@@ -84,6 +84,10 @@ extension Translator {
     guard node.kind == "RangeVar" || node.kind == "RangeSubselect" else {
       throw node.at("from").error("from can name only tables, views and subqueries")
     }
+    // libpg_query 15 refuses this itself, and every build has to accept the same statements.
+    guard node.kind == "RangeVar" || node.has("alias") else {
+      throw node.at("from").at("(").error("subquery in FROM must have an alias")
+    }
     let name = node["alias"]?.string("aliasname") ?? node.string("relname")
     guard !scope.sources.contains(where: { $0.name == name }) else {
       throw node.error("\(name) is named twice in from", hint: "give one an alias")
