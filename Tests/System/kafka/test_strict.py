@@ -19,8 +19,8 @@ def test_scram_logs_in_with_the_library_of_the_packages_and_names_the_remedy_wit
     for node in (old, bridge):
         node.launch(env={"LD_LIBRARY_PATH": ""})
 
-    run([ROOT / "scripts/copy-librdkafka", folder / "lib"])
-    new.launcher = ["env", f"LD_LIBRARY_PATH={folder}/lib"]
+    run([ROOT / "scripts/copy-libraries", folder, "librdkafka.so.1"])
+    new.launcher = ["env", f"LD_LIBRARY_PATH={folder}/lib/varve"]
     start(new).run("log", "topic", "create", "orders")
     new.run("log", "append", "orders", "one")
     assert records(new, "orders") == [(0, None, "one")]
