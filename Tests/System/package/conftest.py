@@ -1,7 +1,7 @@
 import pytest
 
 from ..conftest import temporary_folder
-from .tools import debian_root, make_packages, with_libraries
+from .tools import debian_root, dependencies, make_packages
 
 
 @pytest.fixture(scope="session")
@@ -16,10 +16,13 @@ def package(dist):
 
 
 @pytest.fixture(scope="session")
-def bare_debian(package):
-    return debian_root(package)
+def debian(package):
+    """Debian 12 with the dependencies of the package, which saves each machine most of its installation."""
+    tools = "ca-certificates, curl, dbus, iproute2, procps"
+    return debian_root("bookworm", f"{tools}, {dependencies(package)}", "etcd-server, haproxy, jq, logrotate, prometheus")
 
 
 @pytest.fixture(scope="session")
-def debian(bare_debian, package):
-    return with_libraries(bare_debian, package)
+def debian_13(package):
+    """Debian 13 with nothing but its base system."""
+    return debian_root("trixie", "base-files", f"curl, fuse3, kcat, {dependencies(package)}")

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import shlex
 import shutil
 import time
 
@@ -75,13 +76,18 @@ def test_release_is_complete(dist, package):
     assert len(checked) == 5
 
     components = {each["name"]: each for each in json.loads(next(dist.glob("*.cdx.json")).read_text())["components"]}
-    assert all(components[name]["version"] for name in ("swift-runtime", "librdkafka", "libssl3", "libsqlite3-0"))
+    assert all(components[name]["version"] for name in ("swift-runtime", "librdkafka", "libssl3", "libsqlite3-0", "libpq5"))
     assert [name for name, component in components.items() if "licenses" not in component] == []
     assert components["librdkafka"]["licenses"] == [{"expression": "BSD-2-Clause"}]
 
     tarball = next(dist.glob("varve-*-linux-*.tar.gz"))
-    for command in (["dpkg-deb", "--contents", package], ["tar", "--list", "--verbose", "--file", tarball]):
+    for command, bundled in (
+        (["dpkg-deb", "--contents", package], "Bundled in the package"),
+        (["tar", "--list", "--verbose", "--file", tarball], "Bundled"),
+    ):
         listing = run(command).stdout
+        notices = re.findall(r"/share/varve/licenses/(.+)", listing)
+        assert sorted(notices) == sorted(name for name, each in components.items() if each["description"].startswith(bundled))
         assert re.search(r"(?m)^-rwxr-xr-x .*/bin/varve-demo$", listing)
         for name in ("man/man1/varve-demo.1.gz", "varve/examples/catalogue.sql", "varve/examples/projections/poll.sql"):
             assert f"/share/{name}\n" in listing
@@ -177,13 +183,51 @@ def test_rotation_under_load_keeps_each_line_once(machine, folder):
     assert sorted(re.findall(r"line-\d+-\d+", logged)) == sorted(sent)
 
 
-def test_tarball(boot, dist, bare_debian):
-    machine = boot("tarball", root=bare_debian)
+def install_tarball(machine, dist):
     shutil.copy(next(dist.glob("varve-*-linux-*.tar.gz")), machine.home)
     machine.run(guide("install.md", "The tarball")[0])
     machine.run("varve health --ready")
     assert machine.property("User") == "varve"
-    assert "/lib/varve/librdkafka.so.1" in machine.run("ldd /usr/local/bin/varve").stdout
+
+
+def loaded_libraries(machine, folder):
+    """The names, without versions, of the libraries that the running service has from a folder."""
+    return set(re.findall(rf" {folder}/lib([\w+]+)[-.]", machine.run(f"cat /proc/{machine.property('MainPID')}/maps").stdout))
+
+
+def take_the_tour(machine):
+    """Compares what README.md shows with what its commands print, for a user who can mount only through fusermount3."""
+    machine.run("systemctl stop varve; mknod -m 666 /dev/fuse c 10 229; useradd --create-home anna")
+
+    def as_anna(script):
+        return f"cd ~anna; exec setpriv --reuid anna --regid anna --clear-groups bash -e -o pipefail -c {shlex.quote(script)}"
+
+    demo = Process(machine.command(as_anna("exec varve-demo")), machine.folder / "demo.log")
+    demo.wait_until("the mount", lambda: not machine.run(as_anna("varve health --ready; mountpoint data/mnt"), None).returncode)
+    steps = re.findall(r"(?s)```sh\n(.*?)```\s*```text\n(.*?)```", (ROOT / "README.md").read_text())
+    assert len(steps) == 5
+    for commands, output in steps:
+        assert machine.run(as_anna(commands)).stdout == output
+    machine.run("curl -f http://127.0.0.1:7480/projections/seats/index.html")
+
+
+def test_tarball_on_debian_12(boot, dist):
+    install_tarball(boot("tarball"), dist)
+
+
+def test_tarball_and_package_take_the_tour_on_debian_13(boot, dist, package, debian_13):
+    machine = boot("tarball", root=debian_13)
+    install_tarball(machine, dist)
+    assert {"pg_query", "sqlite3", "pq"} <= loaded_libraries(machine, "/usr/local/lib/varve")
+    machine.run("apt-get install -y curl fuse3 kcat")
+    take_the_tour(machine)
+
+    machine = boot("package", root=debian_13)
+    machine.receive_package(package)
+    machine.run(guide("install.md", "One node")[0])
+    assert loaded_libraries(machine, "/usr/lib/varve") == {"fuse3", "pg_query", "rdkafka", "sqlite3", "utf8proc"}
+    machine.run("apt-get install -y curl fuse3 kcat")
+    take_the_tour(machine)
 
 
 def test_three_nodes_are_installed_upgraded_repaired_and_restored_by_the_guides(boot, package, next_package, folder):

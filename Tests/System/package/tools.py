@@ -8,6 +8,7 @@ from ..harness import ROOT, VARVE, run
 from ..harness.installed import INSTALLATION_PATIENCE, installed
 
 APT = {"env": {"DEBIAN_FRONTEND": "noninteractive"}, "seconds": INSTALLATION_PATIENCE}
+BASE_SYSTEM = "systemd,sudo"
 
 
 def make_packages(folder, is_full, **environment):
@@ -16,7 +17,7 @@ def make_packages(folder, is_full, **environment):
     program = VARVE if is_full else folder / "varve"
     if not is_full:
         run(["objcopy", "--strip-debug", VARVE, program])
-        environment |= {"DPKG_DEB_COMPRESSOR_TYPE": "none", "GZIP": "-1"}
+        environment |= {"DPKG_DEB_COMPRESSOR_TYPE": "none", "PIGZ": "-0"}
     # Any folder will do for the site, which docs/test_links.py builds.
     run([ROOT / "scripts/package", program, ROOT / "docs/images", folder], env=environment, seconds=INSTALLATION_PATIENCE)
     return folder
@@ -30,43 +31,32 @@ def validate_for_kubernetes(*arguments, **options):
     return run([ROOT / ".peers/kubernetes-validate/bin/python", "-m", "kubernetes_validate", *arguments], **options).stdout
 
 
-def debian_root(package):
-    """A minimal Debian 12. The machines cannot reach a mirror, so all that the guides install is in a local repository."""
+def debian_root(release, present, available):
+    """A minimal Debian with the packages in `present`. Both lists have the form of a Depends field.
+
+    The machines cannot reach a mirror, so the packages in `available` are in a local repository.
+    """
 
     def install(folder):
-        options = [
-            "--variant=apt",
-            "--dpkgopt=force-unsafe-io",
-            "--include=systemd,dbus,ca-certificates,curl,iproute2,sudo,procps",
-        ]
-        mirror = os.environ.get("DEBIAN_MIRROR", "http://deb.debian.org/debian")
-        run(["mmdebstrap", *options, "bookworm", folder / "root", mirror], **APT)
+        root = folder / "root"
+        options = ["--variant=apt", "--dpkgopt=force-unsafe-io", "--skip=cleanup/apt/lists", f"--include={BASE_SYSTEM}"]
+        options += [f"--dpkgopt=path-exclude=/usr/share/{name}/*" for name in ("locale", "man")]
+        run(["mmdebstrap", *options, release, root, os.environ.get("DEBIAN_MIRROR", "http://deb.debian.org/debian")], **APT)
         for name in ("resolv.conf", "hosts"):
-            shutil.copy(f"/etc/{name}", folder / "root/etc")
-        run(["chroot", folder / "root", "apt-get", "update"], **APT)
-        run(["chroot", folder / "root", "apt-get", "satisfy", "-y", "--download-only", "--no-install-recommends", needed], **APT)
+            shutil.copy(f"/etc/{name}", root / "etc")
+        satisfy = ["chroot", root, "apt-get", "satisfy", "-y", "--no-install-recommends"]
+        run([*satisfy, "--download-only", f"{present}, {available}"], **APT)
         # With Debian's 60,000 packages in its lists, each call of apt would take seconds.
-        mirror = folder / "root/opt/mirror"
+        mirror = root / "opt/mirror"
         mirror.mkdir()
-        for file in (folder / "root/var/cache/apt/archives").glob("*.deb"):
+        for file in (root / "var/cache/apt/archives").glob("*.deb"):
             file.rename(mirror / file.name.replace("%", ""))
         (mirror / "Packages").write_text(run(["dpkg-scanpackages", "."], cwd=mirror, **APT).stdout)
-        (folder / "root/etc/apt/sources.list").write_text("deb [trusted=yes] file:/opt/mirror ./\n")
-        run(["chroot", folder / "root", "apt-get", "update"], **APT)
+        (root / "etc/apt/sources.list").write_text("deb [trusted=yes] file:/opt/mirror ./\n")
+        run(["chroot", root, "apt-get", "update"], **APT)
+        run([*satisfy, present], **APT)
 
-    by_guides = "etcd-server, haproxy, jq, logrotate, prometheus"
-    needed = f"{dependencies(package)}, {by_guides}"
-    return installed(f"debian-12-{zlib.crc32(needed.encode()):08x}", install) / "root"
-
-
-def with_libraries(debian, package):
-    """The same system with the dependencies of the package installed, which saves each machine most of its installation."""
-
-    def install(folder):
-        run(["cp", "--archive", debian, folder], **APT)
-        run(["chroot", folder / "root", "apt-get", "satisfy", "-y", dependencies(package)], **APT)
-
-    return installed(f"{debian.parent.name}-with-libraries", install) / "root"
+    return installed(f"debian-{release}-{zlib.crc32(f'{present}; {available}'.encode()):08x}", install) / "root"
 
 
 def dependencies(package):
