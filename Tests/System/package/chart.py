@@ -29,7 +29,7 @@ def helm(*arguments, values, code=0):
     return run([from_conda("helm"), *arguments, "--values", "-"], input=json.dumps(IMAGE | values), code=code)
 
 
-def render(values, chart=CHART):
+def render(values, *options):
     """The objects of the release `lake` in the namespace `shore`, by `KIND/NAME`."""
-    objects = yaml.safe_load_all(helm("template", "lake", chart, "--namespace", "shore", values=values).stdout)
+    objects = yaml.safe_load_all(helm("template", "lake", CHART, "--namespace", "shore", *options, values=values).stdout)
     return {f"{item['kind']}/{item['metadata']['name']}": item for item in objects if item}

@@ -12,6 +12,7 @@ VARIANTS = {
     "default": {},
     "cluster": values_of_guide(),
     "autoscaling": values_of_guide("Gateways without volumes"),
+    "recovery": values_of_guide() | {"recovery": {"enabled": True}},
     "gateways": EVERY_GATEWAY,
     "tls": {"tlsSecretName": "certificate", "gateways": ["kafka"]},
     "placed": {"storage": {"className": "fast"}, "nodeSelector": {"disk": "ssd"}, "podAnnotations": {"team": "data"}},
@@ -40,6 +41,8 @@ def test_objects_are_valid_for_the_oldest_and_newest_kubernetes(values):
         ({"replicas": 3}, "needs secretName"),
         (VARIANTS["autoscaling"] | {"storage": {"disks": {"a": "1Gi"}}}, "no disks"),
         (VARIANTS["autoscaling"] | {"config": {"event_log": {"engine": "segments"}}}, "must be in Kafka"),
+        (VARIANTS["autoscaling"] | {"recovery": {"enabled": True}}, "no volumes to recover"),
+        ({"recovery": {"enabled": True, "node": 1}}, "less than replicas"),
         ({"image": {}}, "image.repository"),
         ({"config": {"shutdown": {"deadline": "1h"}}}, "grace period"),
     ],
@@ -71,6 +74,18 @@ def test_immutable_fields_are_those_of_the_first_release():
         ],
     }
     assert objects["Service/lake-nodes"]["spec"]["clusterIP"] == "None"
+
+
+def test_a_recovery_stops_the_nodes_and_creates_claims_that_they_adopt():
+    objects = render(VARIANTS["recovery"], "--set=recovery.node=2")
+    nodes = objects["StatefulSet/lake"]["spec"]
+    assert nodes["replicas"] == 0
+    claims = {item["metadata"]["name"]: item for item in objects.values() if item["kind"] == "PersistentVolumeClaim"}
+    expected = {f"{item['metadata']['name']}-lake-2": item["spec"] for item in nodes["volumeClaimTemplates"]}
+    assert {name: claim["spec"] for name, claim in claims.items()} == expected
+    assert [claim["metadata"]["annotations"] for claim in claims.values()] == [{"helm.sh/resource-policy": "keep"}] * 3
+    labels = objects["Job/lake-recovery-1"]["spec"]["template"]["metadata"]["labels"]
+    assert not SELECTOR["matchLabels"].items() <= labels.items()
 
 
 def test_gateways_without_volumes_have_a_complete_configuration(folder):

@@ -48,6 +48,15 @@ storage:
   # The disks of the file system with their sizes, such as {a: 100Gi, b: 100Gi}. Each is a volume of each pod.
   disks: {}
 
+# Stops all nodes, and runs `varve recover` as a job on the volumes of one node. Set it with --set for one `helm upgrade`, and never
+# in your file of values: each upgrade with this setting runs the job again.
+recovery:
+  enabled: false
+  # The number of the node's pod.
+  node: 0
+  # The job cannot ask for a confirmation, so it changes nothing without --yes.
+  arguments: [--dry-run]
+
 resources:
   requests: {cpu: 500m, memory: 1Gi}
 # On OpenShift, set all three to null.

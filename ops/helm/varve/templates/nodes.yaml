@@ -1,7 +1,5 @@
 {{- $scheme := .Values.tlsSecretName | empty | ternary "HTTP" "HTTPS" }}
-{{- $isStateless := .Values.autoscaling.enabled }}
-{{- $claims := dict "data" .Values.storage.size }}
-{{- range $name, $size := .Values.storage.disks }}{{ $_ := set $claims (print "disk-" $name) $size }}{{ end -}}
+{{- $isStateless := .Values.autoscaling.enabled -}}
 apiVersion: apps/v1
 kind: {{ ternary "Deployment" "StatefulSet" $isStateless }}
 metadata:
@@ -10,7 +8,7 @@ metadata:
     {{- include "varve.labels" . | nindent 4 }}
 spec:
   {{- if not $isStateless }}
-  replicas: {{ .Values.replicas }}
+  replicas: {{ ternary 0 .Values.replicas .Values.recovery.enabled }}
   serviceName: {{ .Release.Name }}-nodes
   # No node of a cluster becomes ready alone. Upgrades still replace one pod at a time.
   podManagementPolicy: Parallel
@@ -25,13 +23,7 @@ spec:
         checksum/config: {{ include "varve.config" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      # A Service named varve would set VARVE_PORT and other variables, which the node refuses as unknown keys.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: {{ add .Values.shutdown.drainDelaySeconds .Values.shutdown.deadlineSeconds 15 }}
-      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
+      {{- include "varve.pod" . | nindent 6 }}
       {{- if $isStateless }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -47,16 +39,9 @@ spec:
               labelSelector:
                 matchLabels: {{- include "varve.selector" . | nindent 18 }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        seccompProfile: {type: RuntimeDefault}
-        # Otherwise each start would visit every file, and open the private keys to the group.
-        fsGroupChangePolicy: OnRootMismatch
-        {{- with .Values.podSecurityContext }}{{ toYaml . | nindent 8 }}{{ end }}
       containers:
         - name: varve
-          image: "{{ required "set image.repository" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "varve.container" . | nindent 10 }}
           args: [serve, --quiet]
           env:
             - {name: VARVE_CONFIG, value: /etc/varve/varve.yaml}
@@ -85,45 +70,15 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          resources: {{ toJson .Values.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/varve}
-            {{- range $name, $_ := .Values.storage.disks }}
-            - {name: disk-{{ $name }}, mountPath: /srv/varve/{{ $name }}}
-            {{- end }}
-            - {name: tmp, mountPath: /tmp}
-            - {name: config, mountPath: /etc/varve, readOnly: true}
-            {{- if .Values.secretName }}
-            - {name: secrets, mountPath: /run/secrets/varve, readOnly: true}
-            {{- end }}
-            {{- if .Values.tlsSecretName }}
-            - {name: tls, mountPath: /run/secrets/tls, readOnly: true}
-            {{- end }}
       volumes:
-        - {name: tmp, emptyDir: {}}
-        - {name: config, configMap: {name: {{ .Release.Name }}}}
-        {{- with .Values.secretName }}
-        - {name: secrets, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
-        {{- end }}
-        {{- with .Values.tlsSecretName }}
-        - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
-        {{- end }}
+        {{- include "varve.volumes" . | nindent 8 }}
   {{- if $isStateless }}
         - {name: data, emptyDir: {sizeLimit: {{ .Values.storage.size }}}}
   {{- else }}
   # Kubernetes refuses any change here, so the claims have no labels with a version.
   volumeClaimTemplates:
-    {{- range $name, $size := $claims }}
+    {{- range $name, $spec := include "varve.claims" . | fromYaml }}
     - metadata: {name: {{ $name }}}
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: {{ $size }}}}
-        {{- with $.Values.storage.className }}
-        storageClassName: {{ quote . }}
-        {{- end }}
+      spec: {{ toJson $spec }}
     {{- end }}
   {{- end }}
