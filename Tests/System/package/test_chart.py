@@ -21,16 +21,17 @@ VARIANTS = {
 SELECTOR = {"matchLabels": {"app.kubernetes.io/name": "varve", "app.kubernetes.io/instance": "lake"}}
 
 
-@pytest.mark.parametrize("values", VARIANTS.values(), ids=VARIANTS)
-def test_objects_are_valid_for_the_oldest_and_newest_kubernetes(values):
-    helm("lint", "--strict", CHART, values=values)
-    objects = render(values)
-    assert not any(name.startswith("Secret/") for name in objects)
+def test_objects_are_valid_for_the_oldest_and_newest_kubernetes():
+    # The validator is slow, so it starts once for each version, and gets the objects that variants share only once.
+    texts = set()
+    for values in VARIANTS.values():
+        helm("lint", "--strict", CHART, values=values)
+        objects = render(values)
+        assert not any(name.startswith("Secret/") for name in objects)
+        texts |= {yaml.dump(item, explicit_start=True) for item in objects.values()}
     for version in ("1.25", "1.37"):
-        report = validate_for_kubernetes(
-            "--strict", "-k", version, "-", input=yaml.dump_all(objects.values()), seconds=5 * PATIENCE
-        )
-        assert report.count(" passed ") == len(objects), report
+        report = validate_for_kubernetes("--strict", "-k", version, "-", input="".join(sorted(texts)), seconds=5 * PATIENCE)
+        assert report.count(" passed ") == len(texts), report
 
 
 @pytest.mark.parametrize(

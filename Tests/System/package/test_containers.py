@@ -84,7 +84,7 @@ def test_image(image, folder, hosts):
 
 def follow(block, engine, folder):
     """Runs a block of the guide. `engine` gets the words of each command that needs Docker or Kubernetes."""
-    for part in re.split(r"(?m)^((?:docker|helm|kubectl) .*)\n", block):
+    for part in re.split(r"(?m)^((?:docker|helm|kubectl) .*)\n", block.replace("\\\n", "")):
         if part.startswith(("docker", "helm", "kubectl")):
             engine.perform(shlex.split(part))
         elif part:
