@@ -23,10 +23,13 @@ let syncFrameFuzz = FuzzTarget(name: "sync-frame") { bytes in
     if let result = try? response.result(of: PushCall.self) { survives(result) }
   case .notification(let method, let parameters):
     _ = ClientNotification(method: method, parameters: parameters)
-    if case .records(let notice) = PeerNotification(method: method, parameters: parameters) {
-      survives(notice)
+    switch PeerNotification(method: method, parameters: parameters) {
+    case .records(let notice): survives(notice)
+    case .files(let notice): survives(notice)
+    default: break
     }
   case .chunk(_, _, let data?):
+    if let begin = try? PullBegin(decoding: data) { survives(begin) }
     if let record = try? PulledRecord(decoding: data) { survives(record) }
     if let file = try? PulledFile(decoding: data) { survives(file) }
   case .keepalive, .unknown, .chunk: break
@@ -57,6 +60,8 @@ private func check(_ call: ClientCall) {
   case .deleteInvitation(let call): survives(call)
   case .beginEpoch(let call): survives(call)
   case .completeEpoch(let call): survives(call)
+  case .putKeyShares(let call): survives(call)
+  case .getKeyShare(let call): survives(call)
   case .listRecordKeys(let call): survives(call)
   case .rewrapRecordKeys(let call):
     survives(call)

@@ -38,6 +38,17 @@ import Testing
     }
   }
 
+  @Test func rejectsAPushWithAFieldThatWouldBeDropped() throws {
+    func push(_ value: CBORValue) -> ByteBuffer {
+      let push: CBORValue = ["space": "s", "changes": [["id": "x", "expected_cursor": 0, "nonce": value]]]
+      return push.encoded()
+    }
+    let refusal = RPCError(.invalidParams, #"a change has the field "nonce", which this server cannot store"#)
+    #expect(throws: refusal) { try ClientCall(method: "push", parameters: push(7)) }
+    #expect(throws: refusal) { try PeerCall(method: "push", parameters: push(7)) }
+    #expect(throws: Never.self) { try ClientCall(method: "push", parameters: push(.undefined)) }
+  }
+
   @Test func rewrapCallsForFilesHaveTwoNames() throws {
     let list = hex("a16573706163656173")
     #expect(

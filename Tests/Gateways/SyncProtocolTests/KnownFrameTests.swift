@@ -12,6 +12,7 @@ import Testing
         .init {
           $0.id = space
           $0.cursor = 42
+          $0.epoch = 3
           $0.keyGeneration = 3
           $0.rewrapEpoch = 2
         }
@@ -43,6 +44,7 @@ import Testing
     let begin = PullBegin {
       $0.space = space
       $0.cursor = 1
+      $0.epoch = 1
       $0.keyGeneration = 1
     }
     #expect(ByteBuffer.chunk(id: "rpc-4", begin).hex == KnownFrames.pullBegin)

@@ -2,6 +2,7 @@ import CBOR
 import CBORTestKit
 import Core
 import Protobuf
+import Sync
 import SyncProtocol
 import Testing
 
@@ -60,6 +61,64 @@ import Testing
       let change = try PushCall.Change(decoding: item.encoded())
       #expect(change.blob == nil && change.dek == nil && change.expectedCursor == 5)
     }
+  }
+
+  @Test func theNameOfAKeyShowsTheVersionOfTheClient() throws {
+    let key = ByteBuffer(repeating: 7, count: 44)
+    let changes: [(CBORValue, ClientVersion?)] = [
+      (["id": "x", "expected_cursor": 0, "dek": .bytes(key)], .february),
+      (["id": "x", "expected_cursor": 0, "wrapped_dek": .bytes(key)], .current),
+      (["id": "x", "expected_cursor": 0, "dek": .bytes(key), "wrapped_dek": .bytes(key)], nil),
+    ]
+    for (item, version) in changes {
+      let change = try PushCall.Change(decoding: item.encoded())
+      #expect(change.dek == key && change.version == version)
+      #expect(try roundTrip(change) == change)
+    }
+    let two: CBORValue = [
+      "id": "x", "expected_cursor": 0, "dek": .bytes(key), "wrapped_dek": .bytes(hex("07")),
+    ]
+    #expect(throws: MalformedMessage.self) { try PushCall.Change(decoding: two.encoded()) }
+  }
+
+  /// Another server may be a betterbase-sync of either version, and its messages are relayed to clients of both.
+  @Test(arguments: [("key_generation", "dek"), ("epoch", "wrapped_dek")])
+  func messagesOfOtherServersGetBothNames(epoch: String, key: String) throws {
+    func relayed<Message: SyncMessage>(_ type: Message.Type) throws -> [CBORValue?] {
+      guard
+        case .map(var fields) = [
+          "space": "s", "id": "i", "record_id": "r", "prev": 0, "cursor": 1, "records": [],
+        ] as CBORValue
+      else { return [] }
+      fields[.text(epoch)] = 3
+      fields[.text(key)] = .bytes(hex("07"))
+      var item = ByteBuffer()
+      try Message(decoding: CBORValue.map(fields).encoded()).append(to: &item)
+      guard case .map(let sent) = try CBORValue(decoding: item) else { return [] }
+      return [sent["epoch"], sent["key_generation"], sent["wrapped_dek"], sent["dek"]]
+    }
+    let epochs: [CBORValue?] = [3, 3, .none, .none]
+    #expect(try relayed(PullBegin.self) == epochs)
+    #expect(try relayed(SubscribeResult.Space.self) == epochs)
+    #expect(try relayed(RecordsNotification.self) == epochs)
+    let keys: [CBORValue?] = [.none, .none, .bytes(hex("07")), .bytes(hex("07"))]
+    #expect(try relayed(PulledRecord.self) == keys)
+    #expect(try relayed(PulledFile.self) == keys)
+    #expect(try relayed(FilesNotification.File.self) == keys)
+  }
+
+  @Test func theLongestListOfKeysFitsIntoAFrame() {
+    let key = FileKey {
+      $0.id = record
+      $0.dek = ByteBuffer(repeating: 7, count: SyncLimits.wrappedKeyBytes)
+      $0.cursor = SpaceCursor(.max)
+    }
+    func frameBytes(keys count: Int) -> Int {
+      let result = ListFileKeysCall.Result { $0.keys = Array(repeating: key, count: count) }
+      return ByteBuffer.response(id: String(repeating: "x", count: 1024), result).count
+    }
+    let keyBytes = frameBytes(keys: 2) - frameBytes(keys: 1)
+    #expect(frameBytes(keys: 1) + keyBytes * SyncLimits.repeatedKeysMaximum <= SyncLimits.frameBytesMaximum)
   }
 
   @Test func accessTokenAndPreviousHashAreOptional() throws {

@@ -53,19 +53,21 @@ enum Samples {
 
   static let calls = [
     CallSample(ClientCall.subscribe),
-    CallSample(ClientCall.push, optional: ["ucan"]) { $0.changes = [.init { $0.id = "r" }] },
+    CallSample(ClientCall.push, optional: ["ucan", "epoch"]) { $0.changes = [.init { $0.id = "r" }] },
     CallSample(ClientCall.pull),
     CallSample(ClientCall.refreshToken),
     CallSample(ClientCall.createSpace) { $0.rootPublicKey = bytes },
-    CallSample(ClientCall.appendMember, optional: ["ucan", "prev_hash"]) { $0.payload = bytes },
+    CallSample(ClientCall.appendMember, optional: ["ucan", "prev_hash", "kind"]) { $0.payload = bytes },
     CallSample(ClientCall.listMembers, optional: ["ucan", "since_seq"]),
     CallSample(ClientCall.revoke, optional: ["ucan"]),
     CallSample(ClientCall.createInvitation, optional: ["server"]),
     CallSample(ClientCall.listInvitations, optional: ["limit", "after"]),
     CallSample(ClientCall.getInvitation),
     CallSample(ClientCall.deleteInvitation),
-    CallSample(ClientCall.beginEpoch, optional: ["ucan", "set_min_key_generation"]),
+    CallSample(ClientCall.beginEpoch, optional: ["ucan", "set_min_epoch", "set_min_key_generation"]),
     CallSample(ClientCall.completeEpoch, optional: ["ucan"]),
+    CallSample(ClientCall.putKeyShares, optional: ["ucan"]) { $0.keys = [.init { $0.key = bytes }] },
+    CallSample(ClientCall.getKeyShare, optional: ["ucan"]),
     CallSample(ClientCall.listRecordKeys, optional: ["ucan", "since"]),
     CallSample(ClientCall.rewrapRecordKeys, optional: ["ucan"]) { $0.keys = [.init { $0.dek = bytes }] },
     CallSample(ClientCall.listFileKeys, optional: ["ucan", "since"]),
@@ -105,6 +107,7 @@ enum Samples {
     Sample(
       PushCall {
         $0.ucan = "u"
+        $0.epoch = 2
         $0.changes = [
           .init {
             $0.id = "r"

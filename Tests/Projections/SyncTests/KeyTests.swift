@@ -152,4 +152,130 @@ import Testing
       #expect(try await sync.refusal(of: .completeEpoch(2)) == nil)
     }
   }
+
+  @Test(arguments: StoreKind.tested)
+  func conditionalRewrapReplacesAllKeysOrNone(_ kind: StoreKind) async throws {
+    try await SyncFixture(kind).withSync { sync in
+      try await sync.create(.one)
+      try await sync.push(.put(1, key: .test(1)), .put(2, key: .test(1, 2)))
+      try await sync.change(.file(1, of: 1))
+      try await sync.change(.file(2, of: 1, key: .test(1, 2)))
+      try await sync.change(.beginEpoch(2, raisesMinimum: true))
+      for ofFiles in [false, true] {
+        func rewrap(observing second: WrappedKey) -> SpaceChange {
+          let keys = [
+            ReplacedKey(.test(1), .test(2, 5), observed: WrappedKey.test(1).bytes),
+            ReplacedKey(.test(2), .test(2, 6), observed: second.bytes),
+          ]
+          return ofFiles ? .rewrapFiles(keys) : .rewrapRecords(keys)
+        }
+        let before = try await keys(sync, ofFiles: ofFiles)
+        #expect(try await sync.refusal(of: rewrap(observing: .test(1, 9))) == .keyChanged(.test(2)))
+        #expect(try await keys(sync, ofFiles: ofFiles) == before)
+        #expect(try await sync.change(rewrap(observing: .test(1, 2))).count == 2)
+        let expected = [WrappedKey.test(2, 5).bytes, WrappedKey.test(2, 6).bytes]
+        #expect(try await keys(sync, ofFiles: ofFiles).map(\.key) == expected)
+      }
+    }
+  }
+
+  @Test(arguments: StoreKind.tested)
+  func anEpochHasOneKey(_ kind: StoreKind) async throws {
+    func share(_ epoch: Int, _ key: String) -> SpaceChange {
+      .decideKey(epoch: epoch, shares: [KeyShare(for: "anna", ByteBuffer(key))])
+    }
+    try await SyncFixture(kind).withSync { sync in
+      try await sync.create(.one)
+      #expect(try await sync.refusal(of: share(2, "early")) == .epochMismatch(rewrapping: nil))
+      // A client of February derives its key, whether it says so or just uses the key.
+      try await sync.change(.beginEpoch(2, raisesMinimum: true), by: .february)
+      #expect(try await sync.refusal(of: share(2, "late")) == .keyDecided(epoch: 2))
+      try await sync.change(.completeEpoch(2))
+      try await sync.change(.beginEpoch(3, raisesMinimum: false))
+      try await sync.push(.put(1, key: .test(3)))
+      #expect(try await sync.refusal(of: share(3, "late")) == .keyDecided(epoch: 3))
+      try await sync.change(.completeEpoch(3))
+      // Another administrator has found no shares.
+      try await sync.change(.beginEpoch(4, raisesMinimum: false))
+      try await sync.change(.decideKey(epoch: 4, shares: []))
+      #expect(try await sync.refusal(of: share(4, "late")) == .keyDecided(epoch: 4))
+      try await sync.change(.completeEpoch(4))
+      try await sync.change(.beginEpoch(5, raisesMinimum: false))
+      #expect(try await sync.change(share(5, "first")).count == 1)
+      #expect(try await sync.refusal(of: share(5, "second")) == .keyDecided(epoch: 5))
+      let stored = try await sync.view { view throws(DatabaseError) in
+        try await view.keyShares(of: .one, after: 0)
+      }
+      #expect(stored?.epoch == 5 && stored?.shares == [KeyShare(for: "anna", ByteBuffer("first"))])
+      #expect(try await sync.space().lastDerivedEpoch == 4)
+    }
+  }
+
+  @Test func sharesHaveLimits() async throws {
+    func shares(_ count: Int, bytes: Int) -> [KeyShare] {
+      (0..<count).map { KeyShare(for: "member \($0)", ByteBuffer(repeating: 1, count: bytes)) }
+    }
+    let count = SyncLimits.keySharesMaximum
+    let bytes = SyncLimits.keyShareBytesMaximum
+    try await SyncFixture().withSync { sync in
+      try await sync.create(.one)
+      try await sync.change(.beginEpoch(2, raisesMinimum: true))
+      let twice = shares(1, bytes: 1) + shares(1, bytes: 2)
+      for unfit in [shares(count + 1, bytes: 1), shares(1, bytes: bytes + 1), shares(1, bytes: 0), twice] {
+        #expect(try await sync.refusal(of: .decideKey(epoch: 2, shares: unfit)) == .unfitShares)
+      }
+      #expect(try await sync.change(.decideKey(epoch: 2, shares: shares(count, bytes: bytes))).count == count)
+    }
+  }
+
+  @Test func clientsOfFebruaryCannotWriteAfterARandomKey() async throws {
+    try await SyncFixture().withSync { sync in
+      try await sync.create(.one)
+      try await sync.change(.push([.put(1, key: .test(1))]), by: .february)
+      try await sync.change(.beginEpoch(2, raisesMinimum: true), by: .current)
+      let push = SpaceChange.push([.put(2, key: .test(2))])
+      for change in [push, .rewrapRecords([ReplacedKey(.test(1), .test(2))])] {
+        #expect(try await sync.refusal(of: change, by: .february) == .outdatedClient)
+        #expect(try await sync.refusal(of: change, by: .current) == nil)
+      }
+      #expect(try await sync.refusal(of: .beginEpoch(2, raisesMinimum: false)) == .outdatedClient)
+    }
+  }
+
+  @Test(arguments: StoreKind.tested)
+  func onlySpacesWithoutClientsOfFebruaryChangeTheirKeysPeriodically(_ kind: StoreKind) async throws {
+    let time = ShiftedTime()
+    let histories: [[ClientVersion?]] = [
+      [.current, .current], [.february, .current], [.current, .february], [.current, nil],
+    ]
+    try await SyncFixture(kind, time: time).withSync { sync in
+      for (index, versions) in histories.enumerated() {
+        let space = SpaceID(UUID(high: 1, low: UInt64(index)))
+        try await sync.create(space)
+        try await sync.change(.member(1), in: space)
+        for (number, version) in versions.enumerated() {
+          try await sync.change(.push([.put(UInt64(number), key: .test(1))]), in: space, by: version)
+        }
+        // A deletion has no key, and so shows no version.
+        try await sync.push(.put(0, at: 2, nil), to: space)
+        #expect(try await sync.space(space).hasOnlyCurrentClients == (index == 0))
+        time.advance(by: .seconds(26 * 86_400))
+        let refusal = try await sync.refusal(
+          of: .beginEpoch(2, raisesMinimum: false), in: space, by: .current)
+        #expect(refusal == (index == 0 ? nil : .periodicRotation))
+      }
+    }
+  }
+
+  @Test func currentClientsBeginNoEpochThatTheyCannotComplete() async throws {
+    let maximum = SyncLimits.rewrappedKeysMaximum
+    try await SyncFixture().withSync { sync in
+      try await sync.create(.one)
+      try await sync.change(.push((0...UInt64(maximum)).map { .put($0, key: .test(1)) }))
+      let begin = SpaceChange.beginEpoch(2, raisesMinimum: true)
+      #expect(try await sync.refusal(of: begin, by: .current) == .tooManyKeys(maximum: maximum))
+      try await sync.push(.put(0, at: 1, nil))
+      #expect(try await sync.refusal(of: begin, by: .current) == nil)
+    }
+  }
 }

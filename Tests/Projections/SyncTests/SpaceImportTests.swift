@@ -31,6 +31,7 @@ import Testing
         StoredFile(.test(2), of: .test(2), at: 6, size: 0, key: nil),
       ]),
       .revocations([UCANIdentifier(of: "one"), UCANIdentifier(of: "two")]),
+      .keyShares(epoch: 3, [KeyShare(for: "anna", key)]),
       .end(state),
     ]
   }()
@@ -48,6 +49,7 @@ import Testing
       #expect(space.cursor == 9 && space.keyGeneration == 3 && space.minimumKeyGeneration == 2)
       #expect(space.rewrapEpoch == 3 && space.members == 2 && space.homeServer == "home.example.com")
       #expect(space.client == "app" && space.rootKey == .test && !space.isBeingImported)
+      #expect(space.lastDerivedEpoch == 2 && !space.isKeyUndecided)
       let words = try await sync.pull(since: 1).map(\.word)
       #expect(words == ["r1@2", "-r2@2", "m1@3", "f1@4", "m2@5", "-f2@6", "r3@7"])
       let isRevoked = try await sync.view { view throws(DatabaseError) in

@@ -45,8 +45,10 @@ extension SyncDomainService {
   }
 
   /// The error with which the domain refuses a change.
-  func refusal(of change: SpaceChange, in space: SpaceID = .one) async throws -> SyncError? {
-    try await refusal(of: .change(space, change, by: SyncCaller()))
+  func refusal(of change: SpaceChange, in space: SpaceID = .one, by version: ClientVersion? = nil)
+    async throws -> SyncError?
+  {
+    try await refusal(of: .change(space, change, by: SyncCaller(version: version)))
   }
 
   /// Creates shared spaces.
@@ -56,8 +58,10 @@ extension SyncDomainService {
 
   /// Applies a change to an existing space.
   @discardableResult
-  func change(_ change: SpaceChange, in space: SpaceID = .one) async throws -> SyncDomain.Reply {
-    try await submit(.change(space, change, by: SyncCaller())).reply
+  func change(_ change: SpaceChange, in space: SpaceID = .one, by version: ClientVersion? = nil) async throws
+    -> SyncDomain.Reply
+  {
+    try await submit(.change(space, change, by: SyncCaller(version: version))).reply
   }
 
   /// Pushes records, and returns the new cursor.

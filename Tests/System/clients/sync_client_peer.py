@@ -192,7 +192,7 @@ async def own_space(port, alice, bob):
     result = await b.call(
         "subscribe", spaces=[{"id": alice.space, "since": 0, "ucan": cbor2.undefined, "presence": cbor2.undefined}]
     )
-    assert result == {"spaces": [{"id": alice.space, "cursor": 0, "key_generation": 1}]}, result
+    assert result == {"spaces": [{"id": alice.space, "cursor": 0, "epoch": 1, "key_generation": 1}]}, result
     one = change(0, b"\1\2\3")
     assert await a.call("push", space=alice.space, changes=[one]) == {"ok": True, "cursor": 1}
     told = await b.hear("sync")
@@ -222,7 +222,7 @@ async def shared_space(port, alice, bob):
     a, b = await Connection.open(port, alice.token()), await Connection.open(port, bob.token())
     space = str(uuid.uuid4())
     root = compressed(alice.key)
-    assert await a.call("space.create", id=space, root_public_key=root) == {"id": space, "key_generation": 1}
+    assert await a.call("space.create", id=space, root_public_key=root) == {"id": space, "epoch": 1, "key_generation": 1}
     assert await a.call("space.create", id=space, root_public_key=root) == ("conflict", "space already exists")
     own = alice.gives(alice, "/space/admin", space)
     read, write = (alice.gives(bob, f"/space/{word}", space, [own]) for word in ("read", "write"))
@@ -287,6 +287,43 @@ async def members_and_keys(port, alice, bob):
     await a.socket.close()
 
 
+async def current_names(port, alice, bob):
+    "keys are stored whole, shared with single members, and replaced only if they are as they were read"
+    a, b = await Connection.open(port, alice.token()), await Connection.open(port, bob.token())
+    space, payload = str(uuid.uuid4()), b"accepted"
+    await a.call("space.create", id=space, root_public_key=compressed(alice.key))
+    own = alice.gives(alice, "/space/admin", space)
+    admin = {"space": space, "ucan": own}
+    reader, writer = (admin | {"ucan": alice.gives(bob, f"/space/{word}", space, [own])} for word in ("read", "write"))
+    record = change(0, b"x", wrapped_dek=dek(1))
+    assert (await a.call("push", **admin, changes=[record | {"nonce": b"needed"}]))[0] == "invalid_params"
+    assert await a.call("push", **admin, epoch=1, changes=[record]) == {"ok": True, "cursor": 1}
+    entry = {"expected_version": 0, "entry_hash": hashlib.sha256(payload).digest(), "payload": payload}
+    assert (await b.call("membership.append", **reader, **entry))[0] == "forbidden"
+    assert (await b.call("membership.append", **reader, **entry, kind="accept"))["chain_seq"] == 1
+    assert (await b.call("epochKeys.get", **reader, epoch=1))[0] == "not_found"
+    assert await a.call("epoch.begin", **admin, epoch=2, set_min_epoch=True) == {"epoch": 2}
+    assert (await b.call("epochKeys.get", **reader, epoch=2))[0] == "conflict"
+    shares = [{"member_did": did(bob.key), "wrapped_key": os.urandom(300)}]
+    assert (await b.call("epochKeys.put", **writer, epoch=2, keys=shares))[0] == "forbidden"
+    assert (await a.call("epochKeys.put", **admin, epoch=2, keys=[]))[0] == "bad_request"
+    assert await a.call("epochKeys.put", **admin, epoch=2, keys=shares) == {"count": 1}
+    assert await b.call("epochKeys.get", **reader, epoch=2) == {"wrapped_key": shares[0]["wrapped_key"]}
+    assert await b.call("epochKeys.get", space=space, epoch=2) == ("forbidden", "forbidden")
+    assert await a.call("epochKeys.get", **admin, epoch=2) == ("forbidden", "the key of epoch 2 was not shared with this member")
+    rewrapped = {"id": record["id"], "wrapped_dek": dek(2), "observed_wrapped_dek": record["wrapped_dek"]}
+    assert (await a.call("deks.rewrap", **admin, deks=[rewrapped | {"observed_wrapped_dek": dek(1)}]))[0] == "conflict"
+    assert await a.call("deks.rewrap", **admin, deks=[rewrapped]) == {"ok": True, "count": 1}
+    await b.call("pull", spaces=[{"id": space, "since": 0, "ucan": reader["ucan"]}])
+    (_, begin), (_, pulled) = b.chunks[:2]
+    assert (begin["epoch"], begin["key_generation"], begin["rewrap_epoch"]) == (2, 1, 2), begin
+    assert pulled["wrapped_dek"] == pulled["dek"] == rewrapped["wrapped_dek"], pulled
+    stale = await a.call("push", **admin, changes=[change(0, b"y", wrapped_dek=dek(1))])
+    assert stale == {"ok": False, "error": "epoch_stale"}, stale
+    await a.socket.close()
+    await b.socket.close()
+
+
 async def invitations(port, alice, bob):
     "R19 to R33: a letter reaches its mailbox, and nobody else"
     a, b = await Connection.open(port, alice.token()), await Connection.open(port, bob.token())
@@ -332,6 +369,9 @@ async def files(port, alice, bob):
     assert status == 200 and body == b"" and answer["content-length"] == str(len(content)), (status, answer)
     assert ask(port, "GET", path, Authorization=f"Bearer {bob.token()}")[0] == 404
     assert ask(port, "GET", path, Authorization=f"Bearer {alice.token(scope='sync')}")[0] == 403
+    assert ask(port, "DELETE", path, Authorization=f"Bearer {bob.token()}")[0] == 404
+    assert [ask(port, method, path, Authorization=bearer)[0] for method in ("DELETE", "GET", "DELETE")] == [204, 404, 404]
+    assert (await a.hear("file"))["files"] == [{"id": path.rpartition("/")[2], "record_id": record["id"], "deleted": True}]
     assert ask(port, "GET", "/nothing", Authorization=bearer)[0] == 404
     assert ask(port, "OPTIONS", path)[0] == 204
     status, body, answer = ask(port, "GET", "/.well-known/jwks.json")
@@ -430,4 +470,15 @@ async def refusals(port, alice, bob):
     await b.socket.close()
 
 
-SCENARIOS = (own_space, repeated_push, shared_space, members_and_keys, invitations, files, strangers, many_pushers, refusals)
+SCENARIOS = (
+    own_space,
+    repeated_push,
+    shared_space,
+    members_and_keys,
+    current_names,
+    invitations,
+    files,
+    strangers,
+    many_pushers,
+    refusals,
+)

@@ -17,7 +17,7 @@ REQUEST, RESPONSE, NOTIFICATION = 0, 1, 2
 NOTIFICATIONS = ["unsubscribe", "presence.set", "presence.clear", "event.send"]
 METHODS = ["subscribe", "push", "pull", "token.refresh", "space.create", "membership.append", "membership.list"]
 METHODS += ["membership.revoke", "invitation.create", "invitation.list", "invitation.get", "invitation.delete", "epoch.begin"]
-METHODS += ["epoch.complete", "deks.get", "file.deks.get", "deks.rewrap", "file.deks.rewrap"]
+METHODS += ["epoch.complete", "epochKeys.put", "epochKeys.get", "deks.get", "file.deks.get", "deks.rewrap", "file.deks.rewrap"]
 
 
 def wrapped_key(generation):
@@ -60,7 +60,7 @@ class Sync(Gateway):
         user = self.user = User(self.issuer, new_name())
         self.notify("auth", {"token": user.token()})
         space, record, now = {"space": user.space}, str(uuid.uuid4()), int(time.time())
-        change = {"id": record, "blob": b"x", "expected_cursor": 0, "dek": wrapped_key(1)}
+        change = {"id": record, "blob": b"x", "expected_cursor": 0, "wrapped_dek": wrapped_key(1)}
         self.call("push", **space, changes=[change])
         public_key = user.key.public_key().public_bytes(Encoding.X962, PublicFormat.CompressedPoint)
         shared = {"id": str(uuid.uuid4()), "root_public_key": public_key}
@@ -69,13 +69,18 @@ class Sync(Gateway):
             case "subscribe" | "pull":
                 return {"spaces": [{"id": user.space, "since": 0, "presence": True}]}
             case "push":
-                return space | {"changes": [change | {"expected_cursor": 1}], "op_id": uuid.uuid4().bytes}
+                return space | {"changes": [change | {"expected_cursor": 1}], "epoch": 1, "op_id": uuid.uuid4().bytes}
             case "token.refresh":
                 return {"token": user.token()}
             case "space.create":
                 return shared
             case "membership.append":
-                return space | {"expected_version": 0, "entry_hash": hashlib.sha256(b"x").digest(), "payload": b"x"}
+                return space | {
+                    "expected_version": 0,
+                    "entry_hash": hashlib.sha256(b"x").digest(),
+                    "payload": b"x",
+                    "kind": "accept",
+                }
             case "membership.list" | "deks.get" | "file.deks.get":
                 return space | {"since_seq" if call == "membership.list" else "since": 0}
             case "membership.revoke":
@@ -86,10 +91,16 @@ class Sync(Gateway):
                 created = self.call("invitation.create", **invitation)
                 return {"limit": 10, "after": created["id"]} if call == "invitation.list" else {"id": created["id"]}
             case "epoch.begin":
-                return space | {"epoch": 2, "set_min_key_generation": True}
+                return space | {"epoch": 2, "set_min_epoch": True, "set_min_key_generation": True}
+            case "epochKeys.put" | "epochKeys.get":
+                self.call("epoch.begin", **space, epoch=2, set_min_epoch=True)
+                shares = {"epoch": 2, "keys": [{"member_did": did(user.key), "wrapped_key": b"x"}]}
+                if call == "epochKeys.get":
+                    self.call("epochKeys.put", **space, **shares)
+                return space | (shares if call == "epochKeys.put" else {"epoch": 2})
             case "epoch.complete" | "deks.rewrap" | "file.deks.rewrap":
                 self.call("epoch.begin", **space, epoch=2, set_min_key_generation=True)
-                keys = {"deks": [{"id": record, "dek": wrapped_key(2)}]}
+                keys = {"deks": [{"id": record, "wrapped_dek": wrapped_key(2), "observed_wrapped_dek": wrapped_key(1)}]}
                 if call == "epoch.complete":
                     self.call("deks.rewrap", **space, **keys)
                 return space | ({"epoch": 2} if call == "epoch.complete" else keys)

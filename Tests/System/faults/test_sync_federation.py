@@ -21,7 +21,7 @@ SPACE = str(uuid.uuid4())
 def changes(space, *blobs):
     ends = {"space": space, "prev": 0, "cursor": 7}
     records = [("pull.record", {"space": space, "id": str(uuid.uuid4()), "blob": blob, "cursor": 7}) for blob in blobs]
-    return [("pull.begin", ends | {"key_generation": 1}), *records, ("pull.commit", ends | {"count": len(blobs)})]
+    return [("pull.begin", ends | {"epoch": 1, "key_generation": 1}), *records, ("pull.commit", ends | {"count": len(blobs)})]
 
 
 class Home:
@@ -121,7 +121,7 @@ def test_a_forwarded_push_is_announced_to_the_other_users_of_this_server(server,
 def test_a_home_server_cannot_send_chunks_of_other_spaces(server, home):
     alice = Client(server, "alice")
     entry = {"chain_seq": 1, "entry_hash": bytes(32), "payload": b"x"}
-    file = {"id": str(uuid.uuid4()), "record_id": str(uuid.uuid4()), "dek": bytes(44), "cursor": 7}
+    file = {"id": str(uuid.uuid4()), "record_id": str(uuid.uuid4()), "dek": bytes(44), "wrapped_dek": bytes(44), "cursor": 7}
 
     def every_kind(space):
         begin, record, commit = changes(space, b"x")

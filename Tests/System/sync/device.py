@@ -1,4 +1,4 @@
-"""A notes app that behaves like betterbase's client (docs/internals/sync-connections.md), but shares no code with it."""
+"""A notes app that behaves like betterbase's client of February 2026 (docs/internals/sync-connections.md), in code of our own."""
 
 import asyncio
 import collections
@@ -53,6 +53,8 @@ class Device:
     - It changes the key of a space that it administers after 30 days.
     """
 
+    LINK, KEY_FIELD = Link, "dek"
+
     def __init__(self, server, user, spawn, port):
         self.server, self.user, self.spawn, self.port = server, user, spawn, port
         self.records = {collection: {} for collection in COLLECTIONS}
@@ -70,7 +72,7 @@ class Device:
     async def open(self):
         """An app that starts pulls before it subscribes."""
         self.logouts_before = self.logouts
-        self.link = Link(self.server, self.token, self.spawn, self.opened, self.notified, self.port)
+        self.link = self.LINK(self.server, self.token, self.spawn, self.opened, self.notified, self.port)
         self.jobs, self.is_working, self.is_starting, self.is_open = collections.deque(), False, True, True
         self.subscriptions = set()
         await self.link.open()
@@ -197,7 +199,7 @@ class Device:
         values, changes = [record.value for _, record in batch], []
         for name, record in batch:
             content, wrapped = self.key(space).encrypt([collection, record.value])
-            changes.append(change(record.cursor, content, name, dek=wrapped))
+            changes.append(change(record.cursor, content, name, **{self.KEY_FIELD: wrapped}))
         await self.reach("before a push")
         result = await self.call("push", space, changes=changes)
         if not result["ok"]:
@@ -220,8 +222,8 @@ class Device:
         if self.subscriptions and not self.subscriptions.issuperset(self.spaces):
             self.enqueue(self.resume)
 
-    async def pull(self, collection):
-        """Pulls all spaces, and keeps the records of one collection."""
+    async def fetch(self, collection):
+        """Returns the state, the changed records and the cursor of each space."""
         spaces = [self.entry(space, self.cursors[space][collection]) for space in [self.user.space, *self.spaces]]
         states, records, cursors = {}, collections.defaultdict(list), {}
         for kind, data in (await self.link.call("pull", spaces=spaces))["chunks"]:
@@ -231,6 +233,11 @@ class Device:
                 records[data["space"]].append(data)
             elif kind == "pull.commit":
                 cursors[data["space"]] = data["cursor"]
+        return states, records, cursors
+
+    async def pull(self, collection):
+        """Pulls all spaces, and keeps the records of one collection."""
+        states, records, cursors = await self.fetch(collection)
         for space, cursor in cursors.items():
             readable = self.decrypt(space, records[space])
             # Keys that are being rewrapped can be read with a later pull.
@@ -258,7 +265,7 @@ class Device:
         readable, key = [], self.key(space)
         for record in records:
             try:
-                readable.append((record, *key.decrypt(record["blob"], record["dek"])))
+                readable.append((record, *key.decrypt(record["blob"], record[self.KEY_FIELD])))
             except Unreadable as error:
                 log.warning("%s cannot read %s: %s", self, record["id"], error)
         return readable
@@ -290,8 +297,8 @@ class Device:
         value = self.spaces.get(space, {}) | access | {"key": list(key), "since": self.server.clock.now()}
         self.put("spaces", space, self.user.space, value)
 
-    async def join(self, space, secret, ucan, is_admin):
-        self.store_key(space, SpaceKey(1, secret), ucan=ucan, is_admin=is_admin)
+    async def join(self, space, key, ucan, is_admin):
+        self.store_key(space, key, ucan=ucan, is_admin=is_admin)
         await self.append_member(space, {"name": self.user.name, "ucan": ucan, "is_member": True})
         await self.subscribe()
         await self.synced()
@@ -299,14 +306,16 @@ class Device:
     async def create_space(self):
         space = str(uuid.uuid4())
         await self.link.call("space.create", id=space, root_public_key=compressed(self.user.key))
-        await self.join(space, os.urandom(32), self.user.gives(self.user, "/space/admin", space, [], UCAN_LIFETIME), True)
+        ucan = self.user.gives(self.user, "/space/admin", space, [], UCAN_LIFETIME)
+        await self.join(space, SpaceKey(1, os.urandom(32)), ucan, True)
         return space
 
     async def invite(self, space, name):
         guest = self.user.look_up(name)
         ucan = self.user.gives(guest, "/space/write", space, [self.ucan(space)], UCAN_LIFETIME - DAY)
         await self.append_member(space, {"name": name, "ucan": ucan, "is_member": True})
-        payload = json.dumps({"space": space, "secret": self.key(space).secret.hex(), "ucan": ucan})
+        key = self.key(space)
+        payload = json.dumps({"space": space, "epoch": key.epoch, "secret": key.secret.hex(), "ucan": ucan})
         await self.link.call("invitation.create", mailbox_id=guest.mailbox, payload=payload)
 
     async def list_invitations(self):
@@ -316,8 +325,11 @@ class Device:
 
     async def accept(self, space):
         invitation = await eventually(f"{self} to be invited", lambda: self.invitations.get(space))
-        await self.join(space, bytes.fromhex(invitation["secret"]), invitation["ucan"], False)
+        await self.join(space, self.key_in(invitation), invitation["ucan"], False)
         await self.link.call("invitation.delete", id=invitation["id"])
+
+    def key_in(self, invitation):
+        return SpaceKey(1, bytes.fromhex(invitation["secret"]))
 
     async def append_member(self, space, member):
         listed, payload = await self.call("membership.list", space), cbor2.dumps(member)
@@ -338,20 +350,26 @@ class Device:
     async def remove_member(self, space, name):
         members = await self.members(space)
         removed = members.pop(name)
-        await self.call("membership.revoke", space, ucan_cid=hashlib.sha256(removed["ucan"].encode()).hexdigest())
-        await self.change_key(space, set_min_key_generation=True)
+        await self.lock_out(space, name, hashlib.sha256(removed["ucan"].encode()).hexdigest())
         # Apps write all entries again for the new key, and each counts towards the server's rate limit.
         for member in [removed | {"is_member": False}, *members.values()]:
             await self.append_member(space, member)
 
+    async def lock_out(self, space, name, ucan_id):
+        await self.call("membership.revoke", space, ucan_cid=ucan_id)
+        await self.change_key(space, set_min_key_generation=True)
+
     # Changing keys
 
     async def change_key(self, space, **options):
+        await self.rewrap(space, await self.begin_epoch(space, **options))
+
+    async def begin_epoch(self, space, **options):
         epoch = self.key(space).epoch + 1
         result = await self.call("epoch.begin", space, epoch=epoch, **options)
         if "error" in result:
             raise Refused(result["error"], "another change of the key came first")
-        await self.rewrap(space, epoch)
+        return epoch
 
     async def rewrap(self, space, epoch):
         listed = [data for _, data in (await self.call("deks.get", space))["chunks"] if epoch_of(data["dek"]) < epoch]

@@ -42,6 +42,8 @@ class Link:
     the test's choice, and does not depend on how long a restart takes.
     """
 
+    ATTEMPTS_AFTER_FAILURE = 2
+
     def __init__(self, server, token, spawn, on_open, on_notification, port=None):
         self.server, self.port, self.token, self.spawn = server, port or server.port, token, spawn
         self.on_open, self.on_notification = on_open, on_notification
@@ -50,7 +52,7 @@ class Link:
         self.has_network = asyncio.Event()
         self.has_network.set()
         self.close_codes, self.heard, self.keepalives = [], collections.Counter(), 0
-        self.tasks = set()
+        self.tasks, self.received_records = set(), collections.Counter()
 
     async def open(self):
         self.start(self.reconnect())
@@ -116,12 +118,12 @@ class Link:
 
     async def attempt(self):
         if not self.has_network.is_set():
-            return self.schedule(2)
+            return self.schedule(self.ATTEMPTS_AFTER_FAILURE)
         try:
             # Browsers send no pings.
             connection = await Connection.open(self.port, self.token(), ping_interval=None, open_timeout=PATIENCE)
         except (OSError, EOFError, InvalidHandshake, ConnectionClosed):
-            return self.schedule(2)
+            return self.schedule(self.ATTEMPTS_AFTER_FAILURE)
         self.connections.add(connection)
         self.start(self.use(connection))
         self.start(self.read(connection))
@@ -164,6 +166,7 @@ class Link:
         frame = cbor2.loads(data)
         if frame["type"] == NOTIFICATION:
             self.heard[frame["method"]] += 1
+            self.received_records.update(record["id"] for record in frame["params"].get("records", []))
             return self.on_notification(frame["method"], frame["params"])
         # The call may have been given up because another connection was closed.
         response, chunks = self.calls.get(frame["id"], (None, None))
@@ -171,6 +174,8 @@ class Link:
             return
         if frame["type"] == CHUNK:
             chunks.append((frame["name"], frame["data"]))
+            if frame["name"] == "pull.record":
+                self.received_records[frame["data"]["id"]] += 1
         else:
             response.set_result(frame)
 

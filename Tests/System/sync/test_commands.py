@@ -18,8 +18,7 @@ from .sync_node import STORES, generate_key
 
 # Everything that has to be the same after an import and an export.
 CONTENTS = [
-    """SELECT id, client_id, root_public_key, key_generation, min_key_generation, metadata_version, cursor, rewrap_epoch,
-    home_server FROM spaces ORDER BY id""",
+    "SELECT to_jsonb(spaces) - 'created_at' - 'updated_at' FROM spaces ORDER BY id",
     "SELECT id, space_id, md5(blob), cursor, wrapped_dek, deleted FROM records ORDER BY id",
     "SELECT space_id, id, record_id, size, wrapped_dek, cursor, deleted FROM files ORDER BY id",
     "SELECT * FROM members ORDER BY chain_seq",
@@ -27,6 +26,7 @@ CONTENTS = [
     "SELECT id, mailbox_id, payload, expires_at FROM invitations",
     "SELECT kid, private_key, public_key, is_active, is_primary FROM federation_signing_keys",
 ]
+KEY_SHARES = "SELECT space_id, epoch, member_did, wrapped_key FROM epoch_keys ORDER BY epoch, member_did"
 
 
 @pytest.fixture
@@ -110,14 +110,22 @@ def test_trial_accounts_need_nothing_else_and_outlast_a_change_of_the_port(varve
     assert stat.S_IMODE((varve.data / "trial-accounts.json").stat().st_mode) == 0o600
 
 
-@pytest.mark.parametrize("store", STORES)
-def test_a_database_is_the_same_after_an_import_and_an_export(varve, postgres, store):
+@pytest.mark.parametrize("store, is_current", [("sqlite", False), *((store, True) for store in STORES)])
+def test_a_database_is_the_same_after_an_import_and_an_export(varve, postgres, store, is_current):
+    def execute(name, database):
+        postgres.query(Path(__file__).with_name(f"betterbase_{name}.sql").read_text(), database)
+
     varve.settings = postgres.node_settings() | {"projections.store": store}
-    source, target, server = f"from_{store}", f"to_{store}", postgres.address.removesuffix("/postgres")
+    source, target = (f"{word}_{store}_{int(is_current)}" for word in ("from", "to"))
+    server = postgres.address.removesuffix("/postgres")
     for database in (source, target):
         postgres.query(f"CREATE DATABASE {database}")
-        postgres.query(Path(__file__).with_name("betterbase_tables.sql").read_text(), database)
-    postgres.query(Path(__file__).with_name("betterbase_rows.sql").read_text(), source)
+        execute("tables", database)
+    execute("rows", source)
+    if is_current:
+        execute("current", source)
+        shares = "SELECT id, 'did:key:' || n, 3 + n % 2, sha256(int4send(n)) FROM spaces, generate_series(1, 3) n WHERE epoch = 4"
+        postgres.query(f"INSERT INTO epoch_keys {shares}", source)
     # The original needs a key, so ours makes one and gives it up.
     key = generate_key(varve, "--domain old.example.com --print-private")
     varve.enter(f"sync federation-retire {key['key_id']}")
@@ -125,14 +133,19 @@ def test_a_database_is_the_same_after_an_import_and_an_export(varve, postgres, s
     values = rf"'https://old.example.com/.well-known/jwks.json#old', '\x{private}', '\x{public}', true"
     postgres.query(f"INSERT INTO federation_signing_keys (kid, private_key, public_key, is_primary) VALUES ({values})", source)
 
-    counts = "imported: 2 spaces, 3001 records, 2 members' entries, 1 files, 1 revocations, 1 invitations, 1 keys"
+    counts = (
+        f"2 spaces, 3001 records, 2 members' entries, 1 files, 1 revocations, {3 * is_current} key shares, 1 invitations, 1 keys"
+    )
     assert counts in varve.output(f"sync import --from-database {server}/{source}")
     assert "2 existing spaces were not changed" in varve.output(f"sync import --from-database {server}/{source}")
     assert "spaces" in varve.output("replay --verify --all")
+    if is_current:
+        assert "no table epoch_keys" in varve.errors(f"sync export --to-database {server}/{target}", 65)
+        execute("current", target)
     varve.enter(f"sync export --to-database {server}/{target}")
     # An export into a database with data fails and changes nothing.
     assert varve.enter(f"sync export --to-database {server}/{target}", code=None).returncode > 0
-    for query in CONTENTS:
+    for query in CONTENTS + [KEY_SHARES] * is_current:
         assert postgres.query(query, target) == postgres.query(query, source)
 
 

@@ -132,7 +132,7 @@ async def test_records(port, alice, bob):
     assert (await a.call("push", space=space, ucan=own, changes=[change(0, b"from here", dek=dek(1))]))["cursor"] == 2
     assert (await peer.hear("sync"))["records"][0]["blob"] == b"from here"
     # N-9: the space is ours, and nobody else has anything to say about it.
-    told = {"space": space, "prev": 2, "cursor": 3, "key_generation": 1, "records": []}
+    told = {"space": space, "prev": 2, "cursor": 3, "epoch": 1, "key_generation": 1, "records": []}
     await peer.send({"type": 2, "method": "sync", "params": told})
     assert (await peer.call("push", space=space, ucan=write, changes=[change(0, b"last", dek=dek(1))]))["cursor"] == 3
     assert (await a.hear("sync"))["records"][0]["blob"] == b"last"
@@ -271,11 +271,13 @@ async def test_a_space_with_another_home(folder, provider, alice, bob):
         )
         notice = {"space": space, "prev": 42, "cursor": 43, "key_generation": 3, "records": []}
         await there.subscriber.send(cbor2.dumps({"type": 2, "method": "sync", "params": notice}))
-        assert await a.hear("sync") == notice
-        pushed = await a.call("push", space=space, ucan=ucan, changes=[change(0, b"x", dek=dek(3))])
+        assert await a.hear("sync") == notice | {"epoch": 3}
+        record = change(0, b"x", wrapped_dek=dek(3))
+        pushed = await a.call("push", space=space, ucan=ucan, changes=[record])
         assert pushed == {"ok": True, "cursor": 901}, pushed
         pushes = [call for call in there.calls if call[0] == "push"]
         assert len(pushes) == 2 and pushes[0] == pushes[1], "the same push, by the same name"
+        assert pushes[0][2]["changes"] == [record | {"dek": record["wrapped_dek"]}], "a server of February needs its own name"
         # The subscription is made again with the UCAN, which may have been revoked meanwhile.
         await eventually("the subscription", lambda: [call[0] for call in there.calls].count("subscribe") >= 3)
         restored = [call[2] for call in there.calls if call[0] == "subscribe"][2]

@@ -59,16 +59,16 @@ class World:
     def account(self, name):
         return Account(self.provider, name)
 
-    async def device(self, user, port=None):
+    async def device(self, user, port=None, kind=Device):
         """Starts a further device of a user, who may be given by name."""
-        device = Device(self.server, self.account(user) if isinstance(user, str) else user, self.spawn, port or self.server.port)
+        device = kind(self.server, self.account(user) if isinstance(user, str) else user, self.spawn, port or self.server.port)
         self.devices.append(device)
         await device.open()
         await device.idle()
         return device
 
-    async def household(self, *users):
-        return [await self.device(user) for user in users]
+    async def household(self, *users, kind=Device):
+        return [await self.device(user, kind=kind) for user in users]
 
     @contextlib.asynccontextmanager
     async def outcome(self):

@@ -44,6 +44,16 @@ public struct SyncService: ClientCalls {
     try await authenticator.identity(of: token)
   }
 
+  public func hasOnlyCurrentClients(_ identity: Identity) async -> Bool {
+    guard let space = identity.personalSpace else { return false }
+    do throws(RPCError) {
+      return try await view { view throws(DatabaseError) in try await view.space(space) }?
+        .hasOnlyCurrentClients == true
+    } catch {
+      return false  // logged; the next pull reads the space again
+    }
+  }
+
   public func respond(
     to call: ClientCall, from connection: SyncConnection, _ chunks: inout ChunkWriter
   ) async throws(RPCError) -> any SyncMessage {
@@ -68,6 +78,8 @@ public struct SyncService: ClientCalls {
     case .deleteInvitation(let call): try await deleteInvitation(call, connection)
     case .beginEpoch(let call): try await beginEpoch(call, connection)
     case .completeEpoch(let call): try await completeEpoch(call, connection)
+    case .putKeyShares(let call): try await putKeyShares(call, connection)
+    case .getKeyShare(let call): try await getKeyShare(call, connection)
     case .listRecordKeys(let call): try await listRecordKeys(call, connection, &chunks)
     case .rewrapRecordKeys(let call): try await rewrapRecordKeys(call, connection)
     case .listFileKeys(let call): try await listFileKeys(call, connection, &chunks)
@@ -140,6 +152,7 @@ public struct SyncService: ClientCalls {
     switch refusal {
     case .noSpace: RPCError(.notFound, "space not found")
     case .notPersonal: .forbidden
+    case .outdatedClient: RPCError(.forbidden, "\(refusal)")
     case .tooOften: RPCError(.rateLimited, "rate limit exceeded")
     default: nil
     }

@@ -67,7 +67,7 @@ package struct SyncConfiguration: ConfigurationSection {
       "Reject pushes to shared spaces with keys of an outdated generation.")
     section.key(
       "refuses_periodic_rotation", \.refusesPeriodicRotation, .bool,
-      "Change the key of a shared space only when a member is removed. Apps also change it every 30 days, after which newly invited people cannot read the space."
+      "Change the key of a shared space only when a member is removed. Apps also change it every 30 days, after which those with betterbase's client of February 2026 may be unable to read the space. Spaces with only current clients are exempt."
     )
     section.key(
       "requires_rewrapped_keys", \.requiresRewrappedKeys, .bool,
@@ -84,7 +84,7 @@ package struct SyncConfiguration: ConfigurationSection {
     )
     section.list(
       "disabled_workarounds", \.disabledWorkarounds, of: .choice, count: 0...Workaround.allCases.count,
-      "Workarounds for the client of betterbase-sync to switch off, if no app needs them. With that client, changes are then delayed or lost."
+      "Workarounds for betterbase's client of February 2026 to switch off, if no app needs them. With that client, changes are then delayed or lost."
     )
     section.key(
       "partitions", \.partitions, .integer(1...256),

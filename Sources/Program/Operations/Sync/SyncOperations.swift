@@ -270,7 +270,7 @@ package enum SyncOperations {
     let spaces = try await call.spaces.service(call, mayCreate: true)
     let kek = try await call.keyEncryptionKey()
     return try await transfer(with: settings, for: .reading, call) { session in
-      let tables = BetterbaseDatabase(session)
+      let tables = try await BetterbaseDatabase(session)
       let size: Int
       do { size = try await tables.size() } catch DatabaseError.statement(_, let reason) {
         throw CommandFailure(
@@ -301,7 +301,8 @@ package enum SyncOperations {
     let kek = isOwner ? try await call.node.blocking { try file.load() } : nil
     return try await transfer(with: settings, for: .writing, call) { session in
       let progress = call.progress(ProgressState("export", unit: .items("rows"), total: nil))
-      var exporter = BetterbaseExporter(of: spaces, into: BetterbaseDatabase(session), under: kek) {
+      let tables = try await BetterbaseDatabase(session)
+      var exporter = BetterbaseExporter(of: spaces, into: tables, under: kek) {
         progress.advance(to: $0.total)
       }
       let (before, exported): ([ConsistencyToken], MigrationCounters)
@@ -310,6 +311,10 @@ package enum SyncOperations {
         exported = try await exporter.run(at: SystemTime().wall.milliseconds)
       } catch let error as BetterbaseExporter.InterruptedImportError {
         throw CommandFailure(.data, error.description, hint: "repeat `varve sync import`")
+      } catch let error as BetterbaseExporter.OutdatedTablesError {
+        throw CommandFailure(
+          .data, error.description,
+          hint: "nothing was exported; create the tables with a current betterbase-sync")
       }
       // The export reads in many steps, so a change between them would leave cursors that do not match the records.
       guard spaces.positions == before else {

@@ -25,6 +25,15 @@ public struct StoredSpace: Hashable, Sendable {
   public let created: Int64
   /// The cursor at which all changes were renewed, after the log was restored from an older copy; 0 if that never happened.
   public let renewedCursor: SpaceCursor
+  /// True if keys were pushed to the space, and all of them came from current clients.
+  public let hasOnlyCurrentClients: Bool
+  /// The epoch before the first one with a random key, which clients of February cannot get. Nil while all keys are derived.
+  public let lastDerivedEpoch: Int?
+  /// The last epoch of which it was recorded whether its key is random or derived.
+  let decidedEpoch: Int
+
+  /// True while an administrator may still share a random key for the current epoch.
+  public var isKeyUndecided: Bool { rewrapEpoch != nil && decidedEpoch < keyGeneration }
 
   /// The home server of spaces that are not completely imported yet. No server can have this name, so nobody
   /// can use them.
@@ -49,6 +58,9 @@ extension StoredSpace {
     self.cursor = cursor
     created = now
     renewedCursor = 0
+    hasOnlyCurrentClients = false
+    lastDerivedEpoch = nil
+    decidedEpoch = 0
     keyGeneration = 1
     minimumKeyGeneration = 1
     rewrapEpoch = nil
@@ -131,6 +143,18 @@ public struct StoredKey: Hashable, Sendable {
   /// The cursor of the last change.
   public let cursor: SpaceCursor
   public let key: ByteBuffer
+}
+
+/// The random key of an epoch, encrypted for one member.
+public struct KeyShare: Hashable, Codable, Sendable {
+  /// The DID of the member.
+  public let member: String
+  public let key: ByteBuffer
+
+  public init(for member: String, _ key: ByteBuffer) {
+    self.member = member
+    self.key = key
+  }
 }
 
 /// An entry of a pull.

@@ -58,6 +58,8 @@ public enum SpaceChange: Codable, Sendable {
   case claimFile(NewFile)
   /// Records a file whose ID this upload has claimed.
   case recordClaimedFile(NewFile)
+  /// Deletes a file, and keeps its record.
+  case deleteFile(UUID)
   /// Appends to the membership log.
   case appendMember(NewMember, by: RateLimitKey?)
   /// Revokes a token.
@@ -65,6 +67,8 @@ public enum SpaceChange: Codable, Sendable {
   /// Starts a new generation of the space key. With `raisesMinimum`, keys of older generations are no longer
   /// accepted.
   case beginEpoch(Int, raisesMinimum: Bool)
+  /// Decides the key of the epoch that has begun: the random key in the shares or, without shares, the derived one.
+  case decideKey(epoch: Int, shares: [KeyShare])
   /// Ends the rewrapping of keys.
   case completeEpoch(Int)
   /// Replaces the keys of records atomically.
@@ -75,6 +79,14 @@ public enum SpaceChange: Codable, Sendable {
   case renewCursors(after: SpaceCursor)
 }
 
+/// The versions of betterbase's client. They use different field names, and get the key of a new epoch in different ways.
+public enum ClientVersion: String, Codable, Sendable {
+  /// The client of February 2026, which derives each key from the former one.
+  case february
+  /// The client since September 2026, which makes random keys for shared spaces.
+  case current
+}
+
 /// The origin of a space change. The domain does not know users.
 public struct SyncCaller: Hashable, Codable, Sendable {
   /// The application whose personal space the caller changes, which is created on demand; nil for a shared
@@ -82,10 +94,13 @@ public struct SyncCaller: Hashable, Codable, Sendable {
   public var personalClient: String?
   /// The connection of the change, which is excluded from its notification.
   public var connection: UUID?
+  /// The version of the client, if its field names show it.
+  public var version: ClientVersion?
 
-  public init(personalClient: String? = nil, connection: UUID? = nil) {
+  public init(personalClient: String? = nil, connection: UUID? = nil, version: ClientVersion? = nil) {
     self.personalClient = personalClient
     self.connection = connection
+    self.version = version
   }
 }
 
@@ -128,10 +143,13 @@ public struct NewFile: Hashable, Codable, Sendable {
 public struct ReplacedKey: Hashable, Codable, Sendable {
   public var id: UUID
   public var key: WrappedKey
+  /// The wrapped key that the caller has read, and that must still be stored; nil for no condition.
+  public var observed: ByteBuffer?
 
-  public init(_ id: UUID, _ key: WrappedKey) {
+  public init(_ id: UUID, _ key: WrappedKey, observed: ByteBuffer? = nil) {
     self.id = id
     self.key = key
+    self.observed = observed
   }
 }
 
@@ -238,6 +256,8 @@ public enum ImportedSpacePart: Codable, Sendable {
   case files([StoredFile])
   /// Revoked tokens.
   case revocations([UCANIdentifier])
+  /// All shares of an epoch's key. Epochs come in ascending order.
+  case keyShares(epoch: Int, [KeyShare])
   /// The state of the space, which makes it usable.
   case end(ImportedSpaceState)
 }
@@ -254,6 +274,8 @@ public struct ImportedSpaceState: Hashable, Codable, Sendable {
   public var isRewrapping = false
   /// The server that hosts the space; nil for this one.
   public var homeServer: String?
+  /// The only version of clients that the other server accepted, if it is known.
+  public var clients: ClientVersion?
 
   public init() {}
 }
@@ -340,8 +362,20 @@ extension SpaceChange {
     case .recordFile(let file), .claimFile(let file), .recordClaimedFile(let file):
       if file.size < 0 { throw .invalidSize(file.size) }
     case .appendMember(_, let actor): try actor?.check()
-    case .revoke, .beginEpoch, .completeEpoch, .rewrapRecords, .rewrapFiles, .renewCursors:
+    case .decideKey(_, let shares): try Self.check(shares)
+    case .deleteFile, .revoke, .beginEpoch, .completeEpoch, .rewrapRecords, .rewrapFiles, .renewCursors:
       break
+    }
+  }
+
+  private static func check(_ shares: [KeyShare]) throws(SyncError) {
+    guard shares.count <= SyncLimits.keySharesMaximum else { throw .unfitShares }
+    var members: Set<String> = []
+    for share in shares {
+      try SyncCommand.check(share.member, "member DID")
+      guard members.insert(share.member).inserted,
+        (1...SyncLimits.keyShareBytesMaximum).contains(share.key.count)
+      else { throw .unfitShares }
     }
   }
 

@@ -36,6 +36,9 @@ extension SyncDecider {
         events.append(NewEvent(.tokenRevoked(event), about: EventKey.space(id)))
       }
       return .accepted(events, reply: Reply())
+    case .keyShares(let epoch, let shares):
+      if epoch <= existing.decidedEpoch { return unchanged() }
+      return .accepted([decision(shares, of: epoch, in: id)], reply: Reply())
     case .end(let state): return .accepted(completion(id, as: state), reply: Reply())
     }
   }
@@ -115,7 +118,9 @@ extension SyncDecider {
   }
 
   private func completion(_ id: SpaceID, as state: ImportedSpaceState) -> [NewEvent] {
-    var events = [NewEvent(.pushed(change(state.cursor, of: id)), about: EventKey.space(id))]
+    var last = change(state.cursor, of: id)
+    if state.clients == .current { last.hasOnlyCurrentClients = true }
+    var events = [NewEvent(.pushed(last), about: EventKey.space(id))]
     if state.keyGeneration > 1 {
       var began = Varve_Sync_V1_EpochBegan()
       began.spaceID = id.uuid.bytes

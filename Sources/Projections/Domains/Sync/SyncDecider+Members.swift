@@ -88,25 +88,62 @@ extension UCANIdentifier {
 /// Commands about generations of a space key, and keys wrapped with it. After a member was removed, another
 /// one starts the next generation, rewraps all keys, and completes it.
 extension SyncDecider {
-  func begin(_ epoch: Int, of space: StoredSpace, raisesMinimum: Bool) -> Decision<SyncDomain> {
-    if policy.refusesPeriodicRotation, !raisesMinimum, space.keyGeneration == 1,
+  func begin(
+    _ epoch: Int, of space: StoredSpace, raisesMinimum: Bool, by version: ClientVersion?
+  ) async throws(DatabaseError) -> Decision<SyncDomain> {
+    if policy.refusesPeriodicRotation, !raisesMinimum, space.keyGeneration == 1, !space.hasOnlyCurrentClients,
       context.now - space.created > Self.periodicRotationAge
     {
       return .refused(.periodicRotation)
     }
+    // A conflict would name the current epoch, for which a client of February would derive a wrong key.
+    if version != .current, let last = space.lastDerivedEpoch, epoch == last + 1 {
+      return .refused(.outdatedClient)
+    }
     guard space.rewrapEpoch == nil, space.keyGeneration < Int32.max, epoch == space.keyGeneration + 1 else {
       return .refused(.epochConflict(current: space.keyGeneration, rewrapping: space.rewrapEpoch))
+    }
+    let maximum = SyncLimits.rewrappedKeysMaximum
+    if version != .february, try await queries.hasKeys(of: space.id, moreThan: maximum) {
+      return .refused(.tooManyKeys(maximum: maximum))
     }
     var event = Varve_Sync_V1_EpochBegan()
     event.spaceID = space.id.uuid.bytes
     event.epoch = Int32(clamping: epoch)
     event.minKeyGeneration = Int32(clamping: raisesMinimum ? epoch : space.minimumKeyGeneration)
+    if let version, space.rootKey != nil { event.hasRandomKey = version == .current }
     return .accepted(
       [NewEvent(.epochBegan(event), about: EventKey.space(space.id))], reply: reply(space, at: epoch))
   }
 
   /// Clients rotate the first key of a space after 30 days, by clocks that may be ahead.
   private static let periodicRotationAge: Int64 = 25 * 86_400_000
+
+  /// An epoch has one key. If shares could follow or replace a key that some member uses, that member's records would be lost.
+  func decideKey(
+    of epoch: Int, in space: StoredSpace, shares: [KeyShare]
+  ) async throws(DatabaseError) -> Decision<SyncDomain> {
+    guard epoch == space.rewrapEpoch else { return .refused(.epochMismatch(rewrapping: space.rewrapEpoch)) }
+    guard space.isKeyUndecided else { return .refused(.keyDecided(epoch: epoch)) }
+    // Clients of February derive a key without asking.
+    if !shares.isEmpty, try await queries.hasKeys(of: space.id, wrappedFor: epoch) {
+      return .refused(.keyDecided(epoch: epoch))
+    }
+    return .accepted([decision(shares, of: epoch, in: space.id)], reply: reply(count: shares.count))
+  }
+
+  func decision(_ shares: [KeyShare], of epoch: Int, in space: SpaceID) -> NewEvent {
+    var event = Varve_Sync_V1_EpochKeyDecided()
+    event.spaceID = space.uuid.bytes
+    event.epoch = Int32(clamping: epoch)
+    event.shares = shares.map { share in
+      var message = Varve_Sync_V1_KeyShare()
+      message.memberDid = share.member
+      message.wrappedKey = share.key
+      return message
+    }
+    return NewEvent(.epochKeyDecided(event), about: EventKey.space(space))
+  }
 
   /// Completing an epoch again has no effect, because several devices of an administrator may rewrap keys at once.
   func complete(_ epoch: Int, of space: StoredSpace) async throws(DatabaseError) -> Decision<SyncDomain> {
@@ -139,8 +176,11 @@ extension SyncDecider {
     let existing = try await queries.cursors(of: keys.map(\.id), in: space.id)
     if let missing = keys.first(where: { existing[$0.id] == nil }) { return .refused(.noRecord(missing.id)) }
     // Since the caller listed the keys, some records may have been written again, with other keys.
-    let current = try await queries.records(keys.map(\.id), withKeysOf: space.keyGeneration, in: space.id)
-    let keys = keys.filter { !current.contains($0.id) }
+    let stored = try await queries.keys(ofRecords: keys.map(\.id), in: space.id)
+    if let changed = keys.first(where: { !$0.holds(in: stored) }) { return .refused(.keyChanged(changed.id)) }
+    let keys = keys.filter {
+      $0.observed != nil || stored[$0.id].flatMap { WrappedKey($0) }?.epoch != $0.key.epoch
+    }
     if keys.isEmpty { return unchanged() }
     var event = Varve_Sync_V1_RecordKeysRewrapped()
     event.spaceID = space.id.uuid.bytes
@@ -156,12 +196,13 @@ extension SyncDecider {
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
     if let refusal = refusal(of: keys, in: space) { return .refused(refusal) }
     if keys.isEmpty { return unchanged() }
-    let existing = try await queries.liveFiles(keys.map(\.id), in: space.id)
+    let stored = try await queries.keys(ofFiles: keys.map(\.id), in: space.id)
     // Since the caller listed the keys, some files may have been deleted.
-    for key in keys where !existing.contains(key.id) {
+    for key in keys where stored[key.id] == nil {
       if try await queries.file(key.id, in: space.id) == nil { return .refused(.noFile(key.id)) }
     }
-    let keys = keys.filter { existing.contains($0.id) }
+    if let changed = keys.first(where: { !$0.holds(in: stored) }) { return .refused(.keyChanged(changed.id)) }
+    let keys = keys.filter { stored[$0.id] != nil }
     if keys.isEmpty { return unchanged() }
     var event = Varve_Sync_V1_FileKeysRewrapped()
     event.spaceID = space.id.uuid.bytes
@@ -185,6 +226,9 @@ extension SyncDecider {
 }
 
 extension ReplacedKey {
+  /// True if the stored keys meet the condition of the caller.
+  fileprivate func holds(in stored: [UUID: ByteBuffer]) -> Bool { observed == nil || observed == stored[id] }
+
   fileprivate var message: Varve_Sync_V1_WrappedKey {
     var message = Varve_Sync_V1_WrappedKey()
     message.id = id.bytes

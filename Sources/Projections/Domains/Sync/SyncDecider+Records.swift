@@ -8,7 +8,7 @@ extension SyncDecider {
   /// which a new version has to name.
   func push(
     _ changes: [RecordChange], to space: StoredSpace, knowing known: [UUID: SpaceCursor]?,
-    from connection: UUID?
+    by caller: SyncCaller
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
     var reply = Reply()
     reply.cursor = space.cursor.value
@@ -24,7 +24,7 @@ extension SyncDecider {
     } else {
       cursors = try await queries.cursors(of: changes.map(\.id), in: space.id)
     }
-    var event = Varve_Sync_V1_RecordsPushed()
+    var event = nextChange(of: space)
     event.records.reserveCapacity(changes.count)
     var deleted: [UUID] = []
     for change in changes {
@@ -44,14 +44,27 @@ extension SyncDecider {
       event.records.append(record)
     }
     if !deleted.isEmpty { event.deletedFiles = try await queries.files(ofRecords: deleted, in: space.id) }
+    if let connection = caller.connection { event.connectionID = connection.bytes }
+    if changes.contains(where: { $0.key != nil }) {
+      // Only entries of the membership log come before the first push.
+      let isFirst = space.cursor.value == space.members
+      let hasOnlyCurrentClients = caller.version == .current && (isFirst || space.hasOnlyCurrentClients)
+      if hasOnlyCurrentClients != space.hasOnlyCurrentClients {
+        event.hasOnlyCurrentClients = hasOnlyCurrentClients
+      }
+    }
+    reply.cursor = event.cursor
+    reply.deletedFileIds = event.deletedFiles.map(\.fileID)
+    return .accepted([NewEvent(.pushed(event), about: EventKey.space(space.id))], reply: reply)
+  }
+
+  private func nextChange(of space: StoredSpace) -> Varve_Sync_V1_RecordsPushed {
+    var event = Varve_Sync_V1_RecordsPushed()
     event.spaceID = space.id.uuid.bytes
     event.cursor = space.cursor.value + 1
     event.keyGeneration = Int32(clamping: space.keyGeneration)
     event.rewrapEpoch = Int32(clamping: space.rewrapEpoch ?? 0)
-    if let connection { event.connectionID = connection.bytes }
-    reply.cursor = event.cursor
-    reply.deletedFileIds = event.deletedFiles.map(\.fileID)
-    return .accepted([NewEvent(.pushed(event), about: EventKey.space(space.id))], reply: reply)
+    return event
   }
 
   /// Returns an error if a new key does not have the current generation. A device that gets the space's key later
@@ -112,6 +125,20 @@ extension SyncDecider {
     event.wrappedKey = file.key.bytes
     reply.cursor = event.cursor
     return .accepted([NewEvent(.fileRecorded(event), about: EventKey.space(space.id))], reply: reply)
+  }
+
+  func delete(_ id: UUID, in space: StoredSpace) async throws(DatabaseError) -> Decision<SyncDomain> {
+    guard let file = try await queries.file(id, in: space.id), !file.isDeleted else {
+      return .refused(.noFile(id))
+    }
+    var deleted = Varve_Sync_V1_DeletedFile()
+    deleted.fileID = id.bytes
+    deleted.recordID = file.record.bytes
+    var event = nextChange(of: space)
+    event.deletedFiles = [deleted]
+    var reply = Reply()
+    reply.cursor = event.cursor
+    return .accepted([NewEvent(.pushed(event), about: EventKey.space(space.id))], reply: reply)
   }
 
   /// Skips existing files, and those already scheduled.

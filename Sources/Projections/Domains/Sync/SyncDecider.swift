@@ -89,7 +89,7 @@ struct SyncDecider {
       if let client = caller.personalClient, !space.isPersonal(of: client) {
         return .refused(.notPersonal(id))
       }
-      return try await decide(change, of: space, knowing: cursors, from: caller.connection)
+      return try await decide(change, of: space, knowing: cursors, by: caller)
     }
     guard let client = caller.personalClient else { return .refused(.noSpace(id)) }
     let remains = try await queries.remains(of: id)
@@ -98,7 +98,7 @@ struct SyncDecider {
       ?? StoredSpace(
         newPersonal: id, of: client, at: context.now, cursor: remains.cursor, members: remains.members)
     if remains.cursor > 0 { cursors = nil }
-    switch try await decide(change, of: space, knowing: cursors, from: caller.connection) {
+    switch try await decide(change, of: space, knowing: cursors, by: caller) {
     case .refused(let refusal): return .refused(refusal)
     case .accepted(let events, let reply):
       return .accepted([personalSpace(id, client)] + events, reply: reply)
@@ -108,9 +108,9 @@ struct SyncDecider {
   /// The first change after a loss of events takes a cursor that clients may have already, so a renewal follows the change at once.
   private func decide(
     _ change: SpaceChange, of space: StoredSpace, knowing cursors: [UUID: SpaceCursor]?,
-    from connection: UUID?
+    by caller: SyncCaller
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
-    let decision = try await decideAlone(change, of: space, knowing: cursors, from: connection)
+    let decision = try await decideAlone(change, of: space, knowing: cursors, by: caller)
     if case .renewCursors = change { return decision }
     guard space.needsRenewal(afterLossAt: context.lastLoss), case .accepted(let events, let reply) = decision,
       !events.isEmpty
@@ -121,18 +121,23 @@ struct SyncDecider {
   /// - Parameter cursors: the cursors of pushed records, if already read.
   private func decideAlone(
     _ change: SpaceChange, of space: StoredSpace, knowing cursors: [UUID: SpaceCursor]?,
-    from connection: UUID?
+    by caller: SyncCaller
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
-    switch change {
+    // Such a client would wrap keys with a derived key that no other member has.
+    if caller.version == .february, space.lastDerivedEpoch != nil { return .refused(.outdatedClient) }
+    return switch change {
     case .push(let changes, let digest):
-      try await push(changes, to: space, knowing: cursors, from: connection).repeating(digest)
+      try await push(changes, to: space, knowing: cursors, by: caller).repeating(digest)
     case .recordFile(let file): try await record(file, in: space, isClaimed: false)
     case .claimFile(let file): try await claim(file, in: space)
     case .recordClaimedFile(let file): try await record(file, in: space, isClaimed: true)
+    case .deleteFile(let file): try await delete(file, in: space)
     case .appendMember(let member, let actor):
-      try await append(member, to: space, by: actor, from: connection)
-    case .revoke(let token): try await revoke(token, of: space, from: connection)
-    case .beginEpoch(let epoch, let raisesMinimum): begin(epoch, of: space, raisesMinimum: raisesMinimum)
+      try await append(member, to: space, by: actor, from: caller.connection)
+    case .revoke(let token): try await revoke(token, of: space, from: caller.connection)
+    case .beginEpoch(let epoch, let raisesMinimum):
+      try await begin(epoch, of: space, raisesMinimum: raisesMinimum, by: caller.version)
+    case .decideKey(let epoch, let shares): try await decideKey(of: epoch, in: space, shares: shares)
     case .completeEpoch(let epoch): try await complete(epoch, of: space)
     case .rewrapRecords(let keys): try await rewrapRecords(keys, of: space)
     case .rewrapFiles(let keys): try await rewrapFiles(keys, of: space)

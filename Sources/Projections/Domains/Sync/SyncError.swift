@@ -42,6 +42,16 @@ public enum SyncError: Error, Hashable, Codable, Sendable {
   case rewrapIncomplete
   /// The key is changed only when a member is removed.
   case periodicRotation
+  /// The space has a random key, which clients of February cannot get.
+  case outdatedClient
+  /// The client could not rewrap all keys of the space.
+  case tooManyKeys(maximum: Int)
+  /// Members may already use another key for the epoch.
+  case keyDecided(epoch: Int)
+  /// There are too many shares, or a member is named twice, or a share is empty or too long.
+  case unfitShares
+  /// The wrapped key has changed since the caller read it.
+  case keyChanged(UUID)
 
   // MARK: Members, invitations and rate limits
 
@@ -90,6 +100,16 @@ extension SyncError: CustomStringConvertible {
       rewrapping.map { "keys are being wrapped for generation \($0)" } ?? "no keys are being wrapped"
     case .rewrapIncomplete: "some keys are still wrapped for an older generation"
     case .periodicRotation: "the key of a space is changed only when a member is removed"
+    case .outdatedClient: "the space has a key that this version of the app cannot get: update the app"
+    case .tooManyKeys(let maximum):
+      "the app cannot change the key of a space with more than \(maximum) records or files: move some to a new space"
+    case .keyDecided(let epoch): "the key of epoch \(epoch) is decided: begin another epoch for a new key"
+    case .unfitShares:
+      """
+      a key is shared with at most \(SyncLimits.keySharesMaximum) different members, \
+      in 1 to \(SyncLimits.keyShareBytesMaximum) bytes for each
+      """
+    case .keyChanged(let id): "the key of \(id) has changed: list the keys again"
     case .versionConflict(let current): "the log of members has \(current) entries"
     case .brokenChain: "the entry does not name the hash of the last one"
     case .tooOften(let maximum): "this may be done \(maximum) times an hour"

@@ -27,6 +27,7 @@ public enum SyncEvent: DomainEvent {
   case federationKeyDeactivated(Varve_Sync_V1_FederationKeyDeactivated)
   case peerUsageCounted(Varve_Sync_V1_PeerUsageCounted)
   case cursorsRenewed(Varve_Sync_V1_CursorsRenewed)
+  case epochKeyDecided(Varve_Sync_V1_EpochKeyDecided)
 
   /// All event messages of Schemas/events/sync.proto.
   public static let types = EventTypes(
@@ -52,7 +53,8 @@ public enum SyncEvent: DomainEvent {
     .init(Varve_Sync_V1_FederationKeyPromoted.self) { SyncEvent.federationKeyPromoted($0) },
     .init(Varve_Sync_V1_FederationKeyDeactivated.self) { SyncEvent.federationKeyDeactivated($0) },
     .init(Varve_Sync_V1_PeerUsageCounted.self) { SyncEvent.peerUsageCounted($0) },
-    .init(Varve_Sync_V1_CursorsRenewed.self) { SyncEvent.cursorsRenewed($0) })
+    .init(Varve_Sync_V1_CursorsRenewed.self) { SyncEvent.cursorsRenewed($0) },
+    .init(Varve_Sync_V1_EpochKeyDecided.self) { SyncEvent.epochKeyDecided($0) })
 
   public var message: any Message {
     switch self {
@@ -79,6 +81,7 @@ public enum SyncEvent: DomainEvent {
     case .federationKeyDeactivated(let message): message
     case .peerUsageCounted(let message): message
     case .cursorsRenewed(let message): message
+    case .epochKeyDecided(let message): message
     }
   }
 }

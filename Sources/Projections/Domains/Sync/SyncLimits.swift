@@ -43,8 +43,17 @@ public enum SyncLimits {
   public static let invitationsPerHourMaximum = 100
   /// Entries of membership logs per user and hour. When a member is removed, clients write an entry for each of the others.
   public static let membershipEntriesPerHourMaximum = 5000
-  /// Bytes of keys that a result repeats after the chunks.
-  public static let repeatedKeysBytesMaximum = 1 << 20
+  /// Keys that a result repeats after the chunks. They fit into a frame.
+  public static let repeatedKeysMaximum = 25_000
+  /// Records, and files, of a space in which a current client begins an epoch. That client lists their keys in one frame and
+  /// rewraps them in another, so it could never complete the epoch of a larger space.
+  public static let rewrappedKeysMaximum = 24_000
+  /// Members that get the random key of an epoch.
+  public static let keySharesMaximum = 1000
+  /// Bytes of that key, encrypted for one member.
+  public static let keyShareBytesMaximum = 2048
+  /// Bytes of a membership entry with which an invited user accepts or declines, for which the right to read is enough.
+  public static let invitationReplyBytesMaximum = 128 << 10
   /// Bytes of a file.
   public static let fileBytesMaximum = 100 << 20
 
@@ -59,8 +68,9 @@ public enum SyncLimits {
 public struct SyncPolicy: Hashable, Sendable {
   /// True if keys in shared spaces must have a generation that is still accepted.
   public var enforcesKeyGenerations = true
-  /// True if only the removal of a member changes the first key of a space. Clients also change it every 30 days, but people
-  /// who are invited afterwards could not read anything: their clients take the key that they get for the first one.
+  /// True if only the removal of a member changes the first key of a space. Clients also change it every 30 days, but clients
+  /// of February could not read anything afterwards: they take the key in an invitation for the first one, and cannot get a random
+  /// key. Spaces that have only current clients are exempt.
   public var refusesPeriodicRotation = true
   /// True if a generation is complete only when all keys have been rewrapped.
   public var requiresRewrappedKeys = false

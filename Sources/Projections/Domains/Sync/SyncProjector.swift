@@ -34,6 +34,13 @@ extension SyncDomain {
         """
         UPDATE spaces SET key_generation = ?2, rewrap_epoch = ?2, min_key_generation = ?3 WHERE space_id = ?1
         """, event.spaceID, event.epoch, event.minKeyGeneration)
+      guard event.hasHasRandomKey else { return }
+      if event.hasRandomKey {
+        try projector.endDerivedKeys(of: event.spaceID, before: event.epoch)
+      } else {
+        try projector.decideKey(of: event.epoch, in: event.spaceID)
+      }
+    case .epochKeyDecided(let event): try projector.store(event)
     case .epochCompleted(let event):
       try projector.raiseEpoch(of: event.spaceID, to: event.epoch, isRewrapping: false)
       try tables.write("UPDATE spaces SET rewrap_epoch = NULL WHERE space_id = ?1", event.spaceID)
@@ -76,6 +83,7 @@ extension SyncEvent {
     case .memberAppended(let event): event.spaceID
     case .tokenRevoked(let event): event.spaceID
     case .epochBegan(let event): event.spaceID
+    case .epochKeyDecided(let event): event.spaceID
     case .epochCompleted(let event): event.spaceID
     case .recordKeysRewrapped(let event): event.spaceID
     case .fileKeysRewrapped(let event): event.spaceID
@@ -155,6 +163,10 @@ struct SyncProjector {
     }
     try advance(event.spaceID, to: event.cursor)
     try raiseEpoch(of: event.spaceID, to: event.keyGeneration, isRewrapping: event.rewrapEpoch != 0)
+    guard event.hasHasOnlyCurrentClients else { return }
+    try tables.write(
+      "UPDATE spaces SET has_only_current_clients = ?2 WHERE space_id = ?1", event.spaceID,
+      event.hasOnlyCurrentClients)
   }
 
   /// The file is still scheduled if the log has lost an earlier purge of it.
@@ -173,6 +185,28 @@ struct SyncProjector {
     try tables.write(
       "UPDATE spaces SET key_generation = ?2, rewrap_epoch = ?3 WHERE space_id = ?1 AND key_generation < ?2",
       space, epoch, isRewrapping ? epoch : nil)
+  }
+
+  func store(_ event: Varve_Sync_V1_EpochKeyDecided) throws(DatabaseError) {
+    for share in event.shares {
+      try tables.write(
+        """
+        INSERT INTO key_shares (space_id, epoch, member_did, wrapped_key) VALUES (?1, ?2, ?3, ?4)
+        ON CONFLICT (space_id, epoch, member_did) DO UPDATE SET wrapped_key = excluded.wrapped_key
+        """, event.spaceID, event.epoch, share.memberDid, share.wrappedKey)
+    }
+    try decideKey(of: event.epoch, in: event.spaceID)
+    if !event.shares.isEmpty { try endDerivedKeys(of: event.spaceID, before: event.epoch) }
+  }
+
+  func decideKey(of epoch: Int32, in space: ByteBuffer) throws(DatabaseError) {
+    try tables.write("UPDATE spaces SET decided_epoch = ?2 WHERE space_id = ?1", space, epoch)
+  }
+
+  func endDerivedKeys(of space: ByteBuffer, before epoch: Int32) throws(DatabaseError) {
+    try tables.write(
+      "UPDATE spaces SET last_derived_epoch = ?2 WHERE space_id = ?1 AND last_derived_epoch IS NULL", space,
+      max(epoch, 2) - 1)
   }
 
   func record(_ event: Varve_Sync_V1_FileRecorded) throws(DatabaseError) {

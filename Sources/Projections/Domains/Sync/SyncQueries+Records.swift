@@ -37,22 +37,18 @@ extension SyncQueries {
     return Dictionary(found) { first, _ in first }
   }
 
-  /// Returns those of the records whose wrapped keys have a generation.
-  func records(
-    _ ids: [UUID], withKeysOf epoch: Int, in space: SpaceID
-  ) async throws(DatabaseError) -> Set<UUID> {
-    var generation = ByteBuffer(capacity: 4)
-    generation.append(bigEndian: Int32(clamping: epoch))
-    return Set(
-      try await tables.rows(
-        """
-        WITH RECURSIVE wanted (place, id) AS (
-          SELECT 1, substr(?2, 1, 16)
-          UNION ALL SELECT place + 16, substr(?2, place + 16, 16) FROM wanted WHERE place + 16 < length(?2))
-        SELECT record_id FROM wanted CROSS JOIN records
-        WHERE records.space_id = ?1 AND records.record_id = wanted.id AND substr(records.wrapped_key, 1, 4) = ?3
-        """, space.uuid, ByteBuffer(ids), generation
-      ) { row throws(DatabaseError) in try row.take(UUID.self) })
+  /// Returns the wrapped keys of those records that have one.
+  func keys(ofRecords ids: [UUID], in space: SpaceID) async throws(DatabaseError) -> [UUID: ByteBuffer] {
+    let found = try await tables.rows(
+      """
+      WITH RECURSIVE wanted (place, id) AS (
+        SELECT 1, substr(?2, 1, 16)
+        UNION ALL SELECT place + 16, substr(?2, place + 16, 16) FROM wanted WHERE place + 16 < length(?2))
+      SELECT record_id, wrapped_key FROM wanted CROSS JOIN records
+      WHERE records.space_id = ?1 AND records.record_id = wanted.id AND records.wrapped_key IS NOT NULL
+      """, space.uuid, ByteBuffer(ids)
+    ) { row throws(DatabaseError) in (try row.take(UUID.self), try row.take(ByteBuffer.self)) }
+    return Dictionary(found) { first, _ in first }
   }
 
   // MARK: Files
@@ -66,18 +62,18 @@ extension SyncQueries {
     ) { row throws(DatabaseError) in try StoredFile(&row) }
   }
 
-  /// Returns those of the files that exist.
-  func liveFiles(_ ids: [UUID], in space: SpaceID) async throws(DatabaseError) -> Set<UUID> {
-    Set(
-      try await tables.rows(
-        """
-        WITH RECURSIVE wanted (place, id) AS (
-          SELECT 1, substr(?2, 1, 16)
-          UNION ALL SELECT place + 16, substr(?2, place + 16, 16) FROM wanted WHERE place + 16 < length(?2))
-        SELECT file_id FROM wanted CROSS JOIN files
-        WHERE files.space_id = ?1 AND files.file_id = wanted.id AND files.wrapped_key IS NOT NULL
-        """, space.uuid, ByteBuffer(ids)
-      ) { row throws(DatabaseError) in try row.take(UUID.self) })
+  /// Returns the wrapped keys of those files that exist.
+  func keys(ofFiles ids: [UUID], in space: SpaceID) async throws(DatabaseError) -> [UUID: ByteBuffer] {
+    let found = try await tables.rows(
+      """
+      WITH RECURSIVE wanted (place, id) AS (
+        SELECT 1, substr(?2, 1, 16)
+        UNION ALL SELECT place + 16, substr(?2, place + 16, 16) FROM wanted WHERE place + 16 < length(?2))
+      SELECT file_id, wrapped_key FROM wanted CROSS JOIN files
+      WHERE files.space_id = ?1 AND files.file_id = wanted.id AND files.wrapped_key IS NOT NULL
+      """, space.uuid, ByteBuffer(ids)
+    ) { row throws(DatabaseError) in (try row.take(UUID.self), try row.take(ByteBuffer.self)) }
+    return Dictionary(found) { first, _ in first }
   }
 
   /// Returns the files of records, ordered by id.
@@ -141,6 +137,43 @@ extension SyncQueries {
       UNION ALL SELECT 1 FROM files WHERE space_id = ?1 AND substr(wrapped_key, 1, 4) < ?2
       LIMIT 1
       """, space.uuid, generation)
+  }
+
+  /// True if a record or file has a key of a generation.
+  func hasKeys(of space: SpaceID, wrappedFor epoch: Int) async throws(DatabaseError) -> Bool {
+    var generation = ByteBuffer(capacity: 4)
+    generation.append(bigEndian: Int32(clamping: epoch))
+    return try await tables.hasRow(
+      """
+      SELECT 1 FROM records WHERE space_id = ?1 AND substr(wrapped_key, 1, 4) = ?2
+      UNION ALL SELECT 1 FROM files WHERE space_id = ?1 AND substr(wrapped_key, 1, 4) = ?2
+      LIMIT 1
+      """, space.uuid, generation)
+  }
+
+  /// True if more than `count` records, or more than `count` files, have keys.
+  func hasKeys(of space: SpaceID, moreThan count: Int) async throws(DatabaseError) -> Bool {
+    try await tables.hasRow(
+      """
+      SELECT 1 FROM (SELECT 1 FROM records WHERE space_id = ?1 AND wrapped_key IS NOT NULL LIMIT 1 OFFSET ?2) AS record
+      UNION ALL
+      SELECT 1 FROM (SELECT 1 FROM files WHERE space_id = ?1 AND wrapped_key IS NOT NULL LIMIT 1 OFFSET ?2) AS file
+      """, space.uuid, count)
+  }
+
+  /// Returns the key of an epoch as it was encrypted for a member, or nil.
+  public func keyShare(
+    of epoch: Int, for member: String, in space: SpaceID
+  ) async throws(DatabaseError) -> ByteBuffer? {
+    try await tables.first(
+      "SELECT wrapped_key FROM key_shares WHERE space_id = ?1 AND epoch = ?2 AND member_did = ?3", space.uuid,
+      epoch, member
+    ) { row throws(DatabaseError) in try row.take(ByteBuffer.self) }
+  }
+
+  public func hasKeyShares(of epoch: Int, in space: SpaceID) async throws(DatabaseError) -> Bool {
+    try await tables.hasRow(
+      "SELECT 1 FROM key_shares WHERE space_id = ?1 AND epoch = ?2 LIMIT 1", space.uuid, epoch)
   }
 
   // MARK: Members

@@ -16,7 +16,7 @@ public struct SyncQueries {
     try await tables.first(
       """
       SELECT space_id, client_id, root_public_key, cursor, key_generation, min_key_generation, rewrap_epoch, members,
-        home_server, created_ms, renewed_cursor
+        home_server, created_ms, renewed_cursor, has_only_current_clients, last_derived_epoch, decided_epoch
       FROM spaces WHERE space_id = ?1
       """, id.uuid
     ) { row throws(DatabaseError) in try StoredSpace(&row) }
@@ -30,7 +30,8 @@ public struct SyncQueries {
     try await tables.first(
       """
       SELECT spaces.space_id, client_id, root_public_key, spaces.cursor, key_generation, min_key_generation, rewrap_epoch,
-        members, home_server, created_ms, renewed_cursor, coalesce(records.cursor, 0)
+        members, home_server, created_ms, renewed_cursor, has_only_current_clients, last_derived_epoch, decided_epoch,
+        coalesce(records.cursor, 0)
       FROM spaces LEFT JOIN records ON records.space_id = spaces.space_id AND records.record_id = ?2
       WHERE spaces.space_id = ?1
       """, id.uuid, record
@@ -61,7 +62,7 @@ public struct SyncQueries {
         SELECT 1, substr(?1, 1, 16)
         UNION ALL SELECT place + 16, substr(?1, place + 16, 16) FROM wanted WHERE place + 16 < length(?1))
       SELECT space_id, client_id, root_public_key, cursor, key_generation, min_key_generation, rewrap_epoch, members,
-        home_server, created_ms, renewed_cursor
+        home_server, created_ms, renewed_cursor, has_only_current_clients, last_derived_epoch, decided_epoch
       FROM wanted CROSS JOIN spaces WHERE spaces.space_id = wanted.id
       """, ByteBuffer(ids.map(\.uuid))
     ) { row throws(DatabaseError) in try StoredSpace(&row) }
@@ -104,6 +105,9 @@ extension StoredSpace {
     homeServer = try row.take()
     created = try row.take()
     renewedCursor = SpaceCursor(try row.take())
+    hasOnlyCurrentClients = try row.take()
+    lastDerivedEpoch = try row.take()
+    decidedEpoch = try row.take()
   }
 }
 
@@ -122,7 +126,7 @@ extension SyncQueries {
     try await tables.rows(
       """
       SELECT space_id, client_id, root_public_key, cursor, key_generation, min_key_generation, rewrap_epoch, members,
-        home_server, created_ms, renewed_cursor
+        home_server, created_ms, renewed_cursor, has_only_current_clients, last_derived_epoch, decided_epoch
       FROM spaces WHERE space_id > ?1 ORDER BY space_id LIMIT ?2
       """, last?.uuid.bytes ?? ByteBuffer(), limit
     ) { row throws(DatabaseError) in try StoredSpace(&row) }
@@ -147,6 +151,20 @@ extension SyncQueries {
       }
       return UCANIdentifier(digest)
     }
+  }
+
+  /// Returns the shares of the first epoch after a given one that has any, or nil.
+  public func keyShares(
+    of space: SpaceID, after epoch: Int
+  ) async throws(DatabaseError) -> (epoch: Int, shares: [KeyShare])? {
+    let rows = try await tables.rows(
+      """
+      SELECT epoch, member_did, wrapped_key FROM key_shares
+      WHERE space_id = ?1 AND epoch = (SELECT min(epoch) FROM key_shares WHERE space_id = ?1 AND epoch > ?2)
+      ORDER BY member_did
+      """, space.uuid, epoch
+    ) { row throws(DatabaseError) in (try row.take(Int.self), KeyShare(for: try row.take(), try row.take())) }
+    return rows.first.map { ($0.0, rows.map(\.1)) }
   }
 
   /// Returns the unexpired invitations of all mailboxes, ordered by id, after a given one.

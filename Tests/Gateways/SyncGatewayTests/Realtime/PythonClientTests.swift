@@ -43,14 +43,14 @@ import Testing
             # Optional members as the client library writes them.
             spaces = [{"id": SPACE, "since": 0, "ucan": cbor2.undefined, "presence": cbor2.undefined}]
             result, _, _ = await call(ws, "subscribe", {"spaces": spaces})
-            assert result == {"spaces": [{"id": SPACE, "cursor": 0, "key_generation": 0}]}, result
+            assert result == {"spaces": [{"id": SPACE, "cursor": 0, "epoch": 0, "key_generation": 0}]}, result
         change = {"id": "019400e8-7b5d-7000-8000-000000000001", "blob": b"\\1\\2\\3", "expected_cursor": 0}
         result, _, _ = await call(a, "push", {"space": SPACE, "changes": [change]})
         assert result == {"ok": True, "cursor": 1}, result
         told = await receive(b)
         record = {"id": change["id"], "blob": b"\\1\\2\\3", "cursor": 1}
         assert told == {"type": 2, "method": "sync", "params": {
-            "space": SPACE, "prev": 0, "cursor": 1, "key_generation": 0, "records": [record]}}, told
+            "space": SPACE, "prev": 0, "cursor": 1, "epoch": 0, "key_generation": 0, "records": [record]}}, told
         result, _, chunks = await call(b, "pull", {"spaces": [{"id": SPACE, "since": 3}]})
         assert result == {"_chunks": 3} and len(chunks) == 3, result
         await send(a, {"type": 2, "method": "presence.set", "params": {"space": SPACE, "data": b"here"}})

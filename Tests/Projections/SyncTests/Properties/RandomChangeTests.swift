@@ -31,7 +31,7 @@ import Testing
     if numbers.pick(100) == 0 {
       return .renewCursors(after: SpaceCursor(space.cursor + Int64(numbers.pick(5))))
     }
-    switch numbers.pick(20) {
+    switch numbers.pick(21) {
     case 0..<10:
       return .push(
         (0..<numbers.pick(4)).map { _ in
@@ -46,6 +46,7 @@ import Testing
     case 15: return .beginEpoch(space.generation + numbers.pick(2), raisesMinimum: numbers.pick(2) == 0)
     case 16, 17: return .completeEpoch(space.generation)
     case 18: return .rewrapRecords((0..<numbers.pick(3)).map { _ in ReplacedKey(id(), key()) })
+    case 19: return .deleteFile(id())
     default: return .rewrapFiles((0..<numbers.pick(2)).map { _ in ReplacedKey(id(), key()) })
     }
   }

@@ -39,6 +39,13 @@ struct SpaceModel {
     case .push(let changes, _): return push(changes)
     case .recordFile(let file): return record(file)
     case .claimFile, .recordClaimedFile: preconditionFailure("the generator makes no claims")
+    case .decideKey: preconditionFailure("the generator shares no keys")
+    case .deleteFile(let id):
+      guard let file = files[id], file.key != nil else { return .refused(.noFile(id)) }
+      cursor += 1
+      files[id] = File(cursor: cursor, record: file.record, size: 0, key: nil)
+      purges.insert(id)
+      return .done(cursor: cursor)
     case .appendMember(let member, _):
       if member.expectedVersion != members.count { return .refused(.versionConflict(current: members.count)) }
       let last = members.isEmpty ? nil : SpaceChange.hash(of: members.count)

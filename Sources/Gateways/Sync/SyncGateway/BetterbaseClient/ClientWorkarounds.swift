@@ -4,7 +4,7 @@ import Sync
 import SyncProtocol
 import WebSocket
 
-/// The one way from a connection and its calls to the workarounds for the client of betterbase-sync.
+/// The one way from a connection and its calls to the workarounds for betterbase's client of February 2026.
 ///
 /// The rest of the gateway reports what happens, and asks two questions: what a pull repeats, and which message a broadcast
 /// becomes. It does not know who needs help, nor which. Used on the connection's loop.
@@ -12,6 +12,10 @@ struct ClientWorkarounds {
   /// The state of the workarounds for one connection.
   struct State {
     var isBetterbaseClient = false
+    /// The version that the field names on this connection have shown.
+    var version: ClientVersion?
+    /// Stands in for `version`, because both versions send the same bytes until they write.
+    var userHasOnlyCurrentClients = false
     /// The hash of the access token with which the client connected.
     var session: Int?
     /// False while an app starts: it pulls before it subscribes. When it connects again, it subscribes first.
@@ -24,6 +28,10 @@ struct ClientWorkarounds {
     var refusedRecords: Set<UUID> = []
     /// Spaces whose key the client is changing.
     var keyChanges: [SpaceID: KeyChange] = [:]
+
+    var isCurrentClient: Bool { version.map { $0 == .current } ?? userHasOnlyCurrentClients }
+    /// True in case of doubt: the workarounds cost a current client only time, but the other loses changes without them.
+    var mayBeFebruaryClient: Bool { isBetterbaseClient && !isCurrentClient }
   }
 
   /// Their state across connections.
@@ -52,12 +60,20 @@ struct ClientWorkarounds {
   func authenticated(by token: String) { state.session = token.hashValue }
 
   /// Recognizes the client by the ids of its calls: `rpc-`, a number, and the time in milliseconds to the base 36.
-  func callBegan(id: String) {
-    if state.isBetterbaseClient || !connection.remote.isClient || !id.hasPrefix("rpc-") { return }
+  func callBegan(id: String) async {
+    guard !state.isBetterbaseClient, case .client(let calls) = connection.remote, id.hasPrefix("rpc-") else {
+      return
+    }
     let parts = id.split(separator: "-", omittingEmptySubsequences: false)
     guard parts.count == 3, Int(parts[1]) != nil, parts[2].utf8.count == 8 else { return }
     state.isBetterbaseClient = true
-    limitConnections()
+    let hasOnlyCurrentClients = await calls.hasOnlyCurrentClients(connection.identity)
+    state.userHasOnlyCurrentClients = hasOnlyCurrentClients
+    if state.mayBeFebruaryClient { limitConnections() }
+  }
+
+  func received(_ call: ClientCall) {
+    if let version = call.version { state.version = version }
   }
 
   func callEnded(_ call: ClientCall, with result: any SyncMessage) {
@@ -88,6 +104,18 @@ struct ClientWorkarounds {
     return shared.missedChanges.withLock { $0.repetition(for: key, since: since, appStarts: appStarts) }
   }
 
+  func pullOpened(_ space: StoredSpace) {
+    if space.id == connection.identity.personalSpace {
+      state.userHasOnlyCurrentClients = space.hasOnlyCurrentClients
+    }
+  }
+
+  /// True if members that do not administer the space are not told of a rewrap. They would wait for its end, although they can
+  /// derive the new key at once.
+  func hidesRewrap(in space: StoredSpace) -> Bool {
+    !state.isCurrentClient && !space.isKeyUndecided && space.lastDerivedEpoch == nil
+  }
+
   func pullBegan() {
     guard state.isBetterbaseClient else { return }
     state.collectionPulls.began(at: loop.now)
@@ -113,7 +141,7 @@ struct ClientWorkarounds {
       state.keyChanges[broadcast.space]?.postponed = broadcast
       return nil
     }
-    guard state.isBetterbaseClient, shared.uses(.collectionPulls) else { return broadcast.message }
+    guard state.mayBeFebruaryClient, shared.uses(.collectionPulls) else { return broadcast.message }
     switch state.collectionPulls.deliveryOfChange(at: loop.now) {
     case .records: return broadcast.message
     case .announcement:
@@ -155,7 +183,7 @@ struct ClientWorkarounds {
   /// Postpones notifications of changed records while the client rewraps the keys of a space. They could make it pull, and
   /// clients that learn of their own new key in this way lose the old one before they have rewrapped everything.
   func keyChangeBegan(of space: SpaceID) {
-    if connection.isDetached || !shared.uses(.keyChanges) { return }
+    if connection.isDetached || state.isCurrentClient || !shared.uses(.keyChanges) { return }
     let end = loop.now.advanced(by: KeyChange.timeout)
     state.keyChanges[space] = KeyChange(end: end)
     loop.spawn { [self] in

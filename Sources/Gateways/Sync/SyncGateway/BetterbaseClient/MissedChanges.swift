@@ -106,12 +106,12 @@ extension Range<SpaceCursor> {
 extension ClientWorkarounds {
   /// Nil for other clients.
   func missedChangesKey(_ space: SpaceID) -> MissedChanges.Key? {
-    guard state.isBetterbaseClient, let mailbox = connection.mailbox else { return nil }
+    guard state.mayBeFebruaryClient, let mailbox = connection.mailbox else { return nil }
     return MissedChanges.Key(mailbox: mailbox, space: space)
   }
 
   func noteConflicts(of call: PushCall, _ result: PushResult) {
-    guard state.isBetterbaseClient, shared.uses(.conflictingRecords),
+    guard state.mayBeFebruaryClient, shared.uses(.conflictingRecords),
       result.isOK || result.error == .conflict,
       let key = SpaceID(named: call.space).flatMap(missedChangesKey)
     else { return }

@@ -19,10 +19,10 @@ struct PushRetries {
 
   /// The delay after a refusal; nil if the same push cannot succeed later.
   mutating func delay(after error: ErrorCode, of record: UUID) -> Duration? {
-    guard [.conflict, .keyGenerationStale, .rateLimited, .internal].contains(error) else { return nil }
+    guard error.isStaleKey || [.conflict, .rateLimited, .internal].contains(error) else { return nil }
     let count = (refusals[record] ?? 0) + 1
     refusals[record] = count
-    return count == 1 && error == .keyGenerationStale ? Self.staleKeyDelay : Self.backoff.delay(after: count)
+    return count == 1 && error.isStaleKey ? Self.staleKeyDelay : Self.backoff.delay(after: count)
   }
 
   mutating func accepted(_ record: UUID) { refusals[record] = nil }
@@ -44,7 +44,7 @@ extension ClientWorkarounds {
   private func repeatPush(of record: UUID, after error: ErrorCode) {
     guard shared.uses(.refusedPushes) else { return }
     // Other clients resolve conflicts themselves.
-    guard state.isBetterbaseClient || error == .keyGenerationStale,
+    guard state.mayBeFebruaryClient || error.isStaleKey,
       state.refusedRecords.count < Self.retriesMaximum, !state.refusedRecords.contains(record),
       let delay = shared.retries.withLock({ $0.delay(after: error, of: record) })
     else { return }

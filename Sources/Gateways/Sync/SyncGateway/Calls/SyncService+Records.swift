@@ -35,6 +35,8 @@ extension SyncService {
   func push(
     _ call: PushCall, to space: SpaceID, by caller: SyncCaller
   ) async throws(RPCError) -> SpaceCursor {
+    var caller = caller
+    caller.version = call.version
     let digest = call.operation == nil ? nil : call.digest
     let command = SyncCommand.change(space, .push(try call.records(), digest: digest), by: caller)
     let reply: SyncDomain.Reply
@@ -42,7 +44,7 @@ extension SyncService {
       let id = call.operation.map { command.identifier(of: $0) }
       reply = try await spaces.submit(command, id: id).reply
     } catch {
-      throw RPCError(pushing: error, logger)
+      throw RPCError(pushing: call, error, logger)
     }
     guard digest == nil || reply.pushDigest == digest else {
       throw RPCError(.badRequest, "the op_id was used for a push with other changes")
@@ -52,6 +54,9 @@ extension SyncService {
 }
 
 extension PushCall {
+  /// The error for a key of an old epoch, by the name that the client knows.
+  var staleKeyCode: ErrorCode { version == .february ? .keyGenerationStale : .epochStale }
+
   /// The digest of the changes.
   fileprivate var digest: ByteBuffer {
     var hash = SHA256()
@@ -84,7 +89,7 @@ extension PushCall {
 }
 
 extension RPCError {
-  fileprivate init(pushing error: CommandError<SyncError>, _ logger: Logger) {
+  fileprivate init(pushing call: PushCall, _ error: CommandError<SyncError>, _ logger: Logger) {
     let code: ErrorCode? =
       switch error {
       case .refused(let refusal):
@@ -92,7 +97,7 @@ extension RPCError {
         case .conflict: .conflict
         case .noSpace: .notFound
         case .notPersonal: .forbidden
-        case .staleKey: .keyGenerationStale
+        case .staleKey, .outdatedClient: call.staleKeyCode
         case .wrongEpoch, .duplicateRecord: .badRequest
         case .tooManyRecords, .contentTooLarge, .pushTooLarge: .payloadTooLarge
         default: nil
@@ -123,6 +128,7 @@ extension SyncService {
       var known: StoredSpace?
       do throws(AuthorizationError) {
         let state = try await authorizer.open(space, toRead: credentials)
+        connection.workarounds.pullOpened(state)
         if state.needsRenewal(afterLossAt: spaces.lastLoss()) {
           await renewCursors(of: space, after: state.cursor, by: SyncCaller())
         } else if entry.since == state.cursor {
@@ -140,7 +146,7 @@ extension SyncService {
       }
       granted.insert(space)
       try await pull(space, as: entry.id, since: entry.since, knowing: known, connection, &chunks) { state in
-        authorizer.isAdministrator(of: state, credentials)
+        !connection.workarounds.hidesRewrap(in: state) || authorizer.isAdministrator(of: state, credentials)
       }
     }
     hasFailed = false
@@ -181,12 +187,12 @@ extension SyncService {
   /// - Parameters:
   ///   - name: the space's id as the caller wrote it.
   ///   - since: the last change that the caller has.
-  ///   - completesRewrap: returns whether the caller is told that keys are being rewrapped. Administrators then complete it.
-  ///     Others would wait for that with the new key, which they can derive at once.
+  ///   - showsRewrap: returns whether the caller is told that keys are being rewrapped. Administrators then complete the rewrap,
+  ///     and the others wait.
   func pull(
     _ space: SpaceID, as name: String, since: SpaceCursor, knowing known: StoredSpace? = nil,
     _ connection: SyncConnection,
-    _ chunks: inout ChunkWriter, completesRewrap: (StoredSpace) -> Bool = { _ in true }
+    _ chunks: inout ChunkWriter, showsRewrap: (StoredSpace) -> Bool = { _ in true }
   ) async throws(RPCError) {
     let cursor = PullCursor(
       space, since: since, repeating: connection.workarounds.repetition(of: space, since: since), in: spaces,
@@ -205,8 +211,9 @@ extension SyncService {
         begin.space = name
         begin.previous = since
         begin.cursor = state.cursor
-        begin.keyGeneration = Int32(clamping: state.keyGeneration)
-        if let epoch = state.rewrapEpoch, completesRewrap(state) {
+        begin.epoch = Int32(clamping: state.keyGeneration)
+        begin.keyGeneration = Int32(clamping: state.lastDerivedEpoch ?? state.keyGeneration)
+        if let epoch = state.rewrapEpoch, showsRewrap(state) {
           begin.rewrapEpoch = Int32(clamping: epoch)
         }
         connection.workarounds.pullSends(space, since: since, upTo: state.cursor)

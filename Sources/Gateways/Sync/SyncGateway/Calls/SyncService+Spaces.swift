@@ -16,7 +16,7 @@ extension SyncService {
     }
     var result = CreateSpaceCall.Result()
     result.id = "\(id)"
-    result.keyGeneration = reply.keyGeneration
+    result.epoch = reply.keyGeneration
     return result
   }
 
@@ -27,8 +27,11 @@ extension SyncService {
     _ call: BeginEpochCall, _ connection: SyncConnection
   ) async throws(RPCError) -> BeginEpochCall.Result {
     let space = try SpaceID(parameter: call.space)
-    let caller = try await open(space, toChange: call.ucan, for: connection)
-    let change = SpaceChange.beginEpoch(Int(call.epoch), raisesMinimum: call.setsMinimum == true)
+    var caller = try await open(space, toChange: call.ucan, for: connection)
+    // A periodic change of the key has no field that shows the version.
+    caller.version = connection.workarounds.state.version
+    let raisesMinimum = call.setsMinimum == true || call.setsMinimumGeneration == true
+    let change = SpaceChange.beginEpoch(Int(call.epoch), raisesMinimum: raisesMinimum)
     do throws(CommandError<SyncError>) {
       try await spaces.submit(.change(space, change, by: caller))
       connection.workarounds.keyChangeBegan(of: space)
@@ -41,7 +44,11 @@ extension SyncService {
         tag: options.epochConflictTag)
     } catch {
       throw rpcError(for: error) { refusal in
-        refusal == .periodicRotation ? RPCError(.forbidden, "\(refusal)") : nil
+        switch refusal {
+        case .periodicRotation: RPCError(.forbidden, "\(refusal)")
+        case .tooManyKeys: RPCError(.payloadTooLarge, "\(refusal)")
+        default: nil
+        }
       }
     }
   }
@@ -69,7 +76,8 @@ extension SyncService {
   ) async throws(RPCError) -> AppendMemberCall.Result {
     let space = try SpaceID(parameter: call.space)
     try call.check()
-    let caller = try await open(space, toChange: call.ucan, for: connection)
+    let caller = try await open(
+      space, toChange: call.ucan, with: call.isInvitationReply ? .read : .write, for: connection)
     let member = NewMember(after: Int(call.expectedVersion), call.previousHash, call.payload)
     let command = SyncCommand.change(
       space,

@@ -146,7 +146,8 @@ extension SubscribeResult.Space {
     self.init()
     id = name
     cursor = state.cursor
-    keyGeneration = Int32(clamping: state.keyGeneration)
+    epoch = Int32(clamping: state.keyGeneration)
+    keyGeneration = Int32(clamping: state.lastDerivedEpoch ?? state.keyGeneration)
     rewrapEpoch = state.rewrapEpoch.map { Int32(clamping: $0) }
   }
 }

@@ -238,7 +238,7 @@ public final class HomeServer: @unchecked Sendable {
     guard latest > current.cursor else { return }
     subscriptions[space]?.cursor = latest
     var missed = RecordsNotification(missedIn: space, upTo: latest)
-    missed.keyGeneration = state.keyGeneration
+    missed.epoch = state.epoch
     missed.rewrapEpoch = state.rewrapEpoch
     hub.broadcast(missed, in: space)
   }

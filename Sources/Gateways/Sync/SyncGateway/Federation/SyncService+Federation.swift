@@ -224,10 +224,13 @@ extension SyncService {
     if identified.operation == nil {
       identified.operation = UUID.random()
     }
-    let result: PushResult
+    // The home server may know only one of the names, and would drop a key that has the other.
+    for index in identified.changes.indices { identified.changes[index].version = nil }
+    var result: PushResult
     do { result = try await server.push(identified) } catch {
       throw rpcError(for: error, name)
     }
+    if result.error?.isStaleKey == true { result.error = call.staleKeyCode }
     // The home server does not notify the origin of a change, and all users of this server share that connection.
     if result.isOK, !call.changes.isEmpty {
       hub.broadcast(

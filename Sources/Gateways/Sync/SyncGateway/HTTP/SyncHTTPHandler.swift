@@ -26,7 +26,7 @@ public struct SyncHTTPHandler: HTTPHandler {
   private static let fields: HTTPFields = [
     "X-Protocol-Version": "1",
     "Access-Control-Allow-Origin": "*",
-    "Access-Control-Allow-Methods": "GET, PUT, HEAD, POST, OPTIONS",
+    "Access-Control-Allow-Methods": "GET, PUT, HEAD, POST, DELETE, OPTIONS",
     "Access-Control-Allow-Headers":
       "Content-Type, Content-Length, Authorization, X-UCAN, X-Wrapped-DEK, X-Record-ID",
     "Access-Control-Expose-Headers": "X-Wrapped-DEK, ETag, Content-Length",
@@ -281,16 +281,25 @@ extension SyncHTTPHandler {
     _ credentials: SpaceAuthorizer.Credentials
   ) async throws(HTTPError) {
     let method = exchange.request.method
-    guard [.get, .head, .put].contains(method) else { throw .methodNotAllowed([.get, .head, .put]) }
+    guard [.get, .head, .put, .delete].contains(method) else {
+      throw .methodNotAllowed([.get, .head, .put, .delete])
+    }
     guard credentials.identity.scopes.contains(.files) else { throw .refused(403, "files scope required") }
     guard let space = SpaceID(named: reference.space) else { throw .refused(400, "invalid space ID") }
     guard let file = UUID(reference.file) else { throw .refused(400, "invalid file ID") }
     let blob = BlobName(space: space.uuid, file: file)
-    if method == .put {
-      try await store(blob, in: space, files, &exchange, credentials)
-    } else {
-      try await send(blob, of: space, files, &exchange, credentials)
+    if method == .get || method == .head {
+      return try await send(blob, of: space, files, &exchange, credentials)
     }
+    let caller: SyncCaller
+    do {
+      caller = try await service.authorizer.open(space, toChange: credentials)
+    } catch {
+      throw .refused(error, missing: "space not found")
+    }
+    if method == .put { return try await store(blob, in: space, files, &exchange, by: caller) }
+    _ = try await submit(.deleteFile(file), in: space, by: caller)
+    try await exchange.respond(HTTPResponse(204))
   }
 
   // MARK: Reading
@@ -397,14 +406,8 @@ extension SyncHTTPHandler {
 
   private func store(
     _ blob: BlobName, in space: SpaceID, _ files: any BlobStore, _ exchange: inout Exchange,
-    _ credentials: SpaceAuthorizer.Credentials
+    by caller: SyncCaller
   ) async throws(HTTPError) {
-    let caller: SyncCaller
-    do {
-      caller = try await service.authorizer.open(space, toChange: credentials)
-    } catch {
-      throw .refused(error, missing: "space not found")
-    }
     let fields = exchange.request.fields
     let upload: FileUpload
     do {
@@ -473,7 +476,7 @@ extension SyncHTTPHandler {
     return try await submit(replaces ? .recordClaimedFile(file) : .recordFile(file), in: space, by: caller)
   }
 
-  /// Claims or records a file in the log.
+  /// Claims, records or deletes a file in the log.
   ///
   /// - Returns: false when the file was recorded before.
   private func submit(
@@ -484,6 +487,7 @@ extension SyncHTTPHandler {
     } catch {
       switch error {
       case .refused(.noRecord): throw .refused(400, "record not found in this space")
+      case .refused(.noFile): throw .refused(404, "file not found")
       case .refused(.noSpace), .refused(.notPersonal): throw .refused(404, "space not found")
       case .refused(.staleKey), .refused(.wrongEpoch): throw .refused(409, "key generation stale")
       case .refused(.beingPurged):

@@ -9,8 +9,22 @@ public struct BetterbaseDatabase {
   static let pageBytes: Int64 = 2 << 20
 
   let session: PostgresSession
+  /// True if the columns of `spaces` are `epoch` and `min_epoch`, and not `key_generation` and `min_key_generation`.
+  let hasCurrentNames: Bool
+  /// True if there is a table `epoch_keys`.
+  let hasKeyShares: Bool
 
-  public init(_ session: PostgresSession) { self.session = session }
+  public init(_ session: PostgresSession) async throws(DatabaseError) {
+    self.session = session
+    let found = try await session.rows(
+      """
+      SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('spaces') AND attname = 'min_epoch'),
+        to_regclass('epoch_keys') IS NOT NULL
+      """
+    ) { row throws(DatabaseError) in (names: try row.take(Bool.self), shares: try row.take(Bool.self)) }
+    hasCurrentNames = found.first?.names == true
+    hasKeyShares = found.first?.shares == true
+  }
 
   /// The approximate number of rows to import.
   public func size() async throws -> Int {
@@ -34,9 +48,9 @@ public struct BetterbaseDatabase {
   func spaces(after last: SpaceID?) async throws(DatabaseError) -> [Space] {
     try await session.rows(
       """
-      SELECT uuid_send(id), client_id, root_public_key, cursor, key_generation, min_key_generation,
-        rewrap_epoch IS NOT NULL, home_server
-      FROM spaces WHERE id > encode($1, 'hex')::uuid ORDER BY id LIMIT 500
+      SELECT uuid_send(id), client_id, root_public_key, cursor, coalesce(fields->>'epoch', fields->>'key_generation')::int,
+        coalesce(fields->>'min_epoch', fields->>'min_key_generation')::int, rewrap_epoch IS NOT NULL, home_server
+      FROM spaces, to_jsonb(spaces) AS fields WHERE id > encode($1, 'hex')::uuid ORDER BY id LIMIT 500
       """, last?.uuid ?? .zero
     ) { row throws(DatabaseError) in
       let id = SpaceID(try row.take())
@@ -52,6 +66,7 @@ public struct BetterbaseDatabase {
       state.minimumKeyGeneration = try row.take()
       state.isRewrapping = try row.take()
       state.homeServer = try row.take()
+      state.clients = hasCurrentNames ? .current : nil
       return Space(id: id, client: client, rootKey: rootKey, state: state)
     }
   }
@@ -128,6 +143,22 @@ public struct BetterbaseDatabase {
       }
       return token
     }
+  }
+
+  /// The shares of the first epoch after `last` that has any, or nil. An epoch that has not begun has no key yet.
+  func keyShares(of space: Space, after last: Int) async throws(DatabaseError) -> (
+    epoch: Int, shares: [KeyShare]
+  )? {
+    guard hasKeyShares else { return nil }
+    let rows = try await session.rows(
+      """
+      SELECT epoch, member_did, wrapped_key FROM epoch_keys WHERE space_id = encode($1, 'hex')::uuid AND epoch = (
+        SELECT min(epoch) FROM epoch_keys
+        WHERE space_id = encode($1, 'hex')::uuid AND epoch > $2::bigint AND epoch <= $3::bigint)
+      ORDER BY member_did
+      """, space.id.uuid, last, space.state.keyGeneration
+    ) { row throws(DatabaseError) in (try row.take(Int.self), KeyShare(for: try row.take(), try row.take())) }
+    return rows.first.map { ($0.0, rows.map(\.1)) }
   }
 
   /// Invitations after `last` that have not expired.

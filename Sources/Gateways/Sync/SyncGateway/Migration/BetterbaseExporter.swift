@@ -33,6 +33,14 @@ public struct BetterbaseExporter {
     public var description: String { "the import of space \(space) was interrupted and is incomplete" }
   }
 
+  /// A space whose records could not be read after an export, because the database has no table for its keys.
+  public struct OutdatedTablesError: Error, CustomStringConvertible {
+    public let space: SpaceID
+    public var description: String {
+      "space \(space) has key shares, but the database has no table epoch_keys"
+    }
+  }
+
   /// - Parameter now: milliseconds since 1970. Expired invitations are not exported.
   public mutating func run(at now: Int64) async throws -> MigrationCounters {
     var last: SpaceID?
@@ -60,14 +68,17 @@ public struct BetterbaseExporter {
     }
     try await target.session.execute(
       """
-      INSERT INTO spaces (id, client_id, root_public_key, key_generation, min_key_generation, metadata_version,
-        cursor, rewrap_epoch, home_server)
-      VALUES (encode($1, 'hex')::uuid, $2, $3, $4::bigint::int, $5::bigint::int, $6::bigint::int, $7, $8::bigint::int,
-        $9)
-      """, space.id.uuid, space.client, rootKey, space.keyGeneration, space.minimumKeyGeneration,
-      space.members,
-      space.cursor.value, space.rewrapEpoch, space.homeServer)
+      INSERT INTO spaces (id, client_id, root_public_key, metadata_version, cursor, rewrap_epoch, home_server)
+      VALUES (encode($1, 'hex')::uuid, $2, $3, $4::bigint::int, $5, $6::bigint::int, $7)
+      """, space.id.uuid, space.client, rootKey, space.members, space.cursor.value, space.rewrapEpoch,
+      space.homeServer)
+    try await target.session.execute(
+      target.hasCurrentNames
+        ? "UPDATE spaces SET epoch = $2::bigint, min_epoch = $3::bigint WHERE id = encode($1, 'hex')::uuid"
+        : "UPDATE spaces SET key_generation = $2::bigint, min_key_generation = $3::bigint WHERE id = encode($1, 'hex')::uuid",
+      space.id.uuid, space.keyGeneration, space.minimumKeyGeneration)
     count.spaces += 1
+    if space.lastDerivedEpoch != nil { try await writeKeyShares(of: space.id) }
     var position: EntryPosition? = .after(-1)
     while let from = position {
       let page = try await spaces.read { tables throws(DatabaseError) in
@@ -94,6 +105,27 @@ public struct BetterbaseExporter {
         "INSERT INTO revocations (space_id, ucan_cid) VALUES (encode($1, 'hex')::uuid, $2)", space.id.uuid,
         "\(token)")
       count.revocations += 1
+    }
+  }
+
+  private mutating func writeKeyShares(of space: SpaceID) async throws {
+    var epoch = 0
+    while true {
+      let previous = epoch
+      let page = try await spaces.read { tables throws(DatabaseError) in
+        try await SyncQueries(tables).keyShares(of: space, after: previous)
+      }
+      guard let page else { return }
+      guard target.hasKeyShares else { throw OutdatedTablesError(space: space) }
+      for share in page.shares {
+        try await target.session.execute(
+          """
+          INSERT INTO epoch_keys (space_id, epoch, member_did, wrapped_key)
+          VALUES (encode($1, 'hex')::uuid, $2::bigint::int, $3, $4)
+          """, space.uuid, page.epoch, share.member, share.key)
+      }
+      epoch = page.epoch
+      count.keyShares += page.shares.count
     }
   }
 

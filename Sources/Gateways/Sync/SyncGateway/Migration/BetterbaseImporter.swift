@@ -83,6 +83,13 @@ public struct BetterbaseImporter {
       let page = Array(tokens[start...].prefix(1000))
       try await submit(.revocations(page), of: space.id) { $0.revocations += page.count }
     }
+    var epoch = 0
+    while let page = try await source.keyShares(of: space, after: epoch) {
+      epoch = page.epoch
+      try await submit(.keyShares(epoch: epoch, page.shares), of: space.id) {
+        $0.keyShares += page.shares.count
+      }
+    }
     try await submit(.end(space.state), of: space.id) { $0.spaces += 1 }
   }
 
@@ -131,20 +138,22 @@ public struct MigrationCounters: Hashable, Sendable {
   public var files = 0
   /// Revoked UCANs.
   public var revocations = 0
+  /// Keys of epochs, once for each member.
+  public var keyShares = 0
   public var invitations = 0
   /// Signing keys of the server.
   public var keys = 0
 
   public init() {}
 
-  public var total: Int { spaces + records + members + files + revocations + invitations + keys }
+  public var total: Int { spaces + records + members + files + revocations + keyShares + invitations + keys }
 }
 
 extension MigrationCounters: CustomStringConvertible {
   public var description: String {
     """
     \(spaces) spaces, \(records) records, \(members) members' entries, \(files) files, \(revocations) revocations, \
-    \(invitations) invitations, \(keys) keys
+    \(keyShares) key shares, \(invitations) invitations, \(keys) keys
     """
   }
 }

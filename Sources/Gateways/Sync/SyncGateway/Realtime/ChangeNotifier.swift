@@ -110,7 +110,7 @@ public struct ChangeNotifier: Sendable {
     notification.space = "\(space)"
     notification.cursor = SpaceCursor(event.cursor)
     notification.previous = SpaceCursor(event.cursor - 1)
-    notification.keyGeneration = event.keyGeneration
+    notification.epoch = event.keyGeneration
     notification.rewrapEpoch = event.rewrapEpoch == 0 ? nil : event.rewrapEpoch
     notification.records = event.records.map { pushed in
       var record = SyncRecord()

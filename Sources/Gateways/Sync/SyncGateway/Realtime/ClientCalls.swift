@@ -11,6 +11,9 @@ public protocol ClientCalls: Sendable {
   /// Verifies an access token. May suspend while the keys of its issuer are fetched.
   func identity(of token: String) async throws(AccessTokenError) -> Identity
 
+  /// True if the user has pushed keys to the personal space, and all of them came from current clients.
+  func hasOnlyCurrentClients(_ identity: Identity) async -> Bool
+
   /// Handles a call on the loop of its connection, whose next call waits for this one.
   ///
   /// `SyncConnection` handles `token.refresh` itself, with `identity(of:)`.
@@ -20,6 +23,10 @@ public protocol ClientCalls: Sendable {
   func respond(
     to call: ClientCall, from connection: SyncConnection, _ chunks: inout ChunkWriter
   ) async throws(RPCError) -> any SyncMessage
+}
+
+extension ClientCalls {
+  public func hasOnlyCurrentClients(_ identity: Identity) async -> Bool { false }
 }
 
 /// The handler of calls and notifications of other servers.
@@ -94,7 +101,7 @@ extension SyncConnection {
   /// Handles a call and sends the response.
   func respond(to id: String, _ method: String, _ parameters: ByteBuffer?) async {
     let began = loop.time.monotonic
-    workarounds.callBegan(id: id)
+    await workarounds.callBegan(id: id)
     var chunks = ChunkWriter(call: id, on: socket, memory: responseMemory)
     defer { responseMemory?.resize(to: 0) }
     var response: ByteBuffer
@@ -132,6 +139,7 @@ extension SyncConnection {
     case .client(let calls):
       let call = try ClientCall(method: method, parameters: parameters)
       if case .refreshToken(let call) = call { return await refresh(call.token, calls) }
+      workarounds.received(call)
       let result = try await calls.respond(to: call, from: self, &chunks)
       workarounds.callEnded(call, with: result)
       return result

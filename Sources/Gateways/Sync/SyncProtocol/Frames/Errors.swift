@@ -20,8 +20,13 @@ public struct ErrorCode: RawRepresentable, Hashable, Codable, Error, Sendable {
   public static let payloadTooLarge = ErrorCode(rawValue: "payload_too_large")
   public static let methodNotFound = ErrorCode(rawValue: "method_not_found")
   public static let `internal` = ErrorCode(rawValue: "internal")
-  /// The record's key is wrapped for an earlier generation of the space's key.
+  /// The record's key is wrapped for an earlier epoch of the space's key.
+  public static let epochStale = ErrorCode(rawValue: "epoch_stale")
+  /// February's name of `epochStale`.
   public static let keyGenerationStale = ErrorCode(rawValue: "key_generation_stale")
+
+  /// True for both names of `epochStale`.
+  public var isStaleKey: Bool { self == .epochStale || self == .keyGenerationStale }
 }
 
 /// The error of a call.

@@ -6,7 +6,7 @@ import Sync
 /// A CBOR map of the protocol.
 ///
 /// Optional fields may be missing, null or undefined; unknown fields are ignored. Ids of spaces in responses
-/// are spelled as in the request.
+/// are spelled as in the request. A field that has two names is written with both, and read by either.
 ///
 /// Most messages are `Codable`. Those that come by the hundred thousand are `StreamedMessage`s, which take a
 /// third of the time.
@@ -88,6 +88,14 @@ extension StreamedMessage {
     var writer = CBORWriter(appendingTo: &buffer)
     write(to: &writer)
     writer.finish(into: &buffer)
+  }
+}
+
+extension ClientVersion {
+  /// The version that has set a field by its name; nil if both names or neither have a value.
+  init?<Value>(february: Value?, current: Value?) {
+    if (february == nil) == (current == nil) { return nil }
+    self = february == nil ? .current : .february
   }
 }
 

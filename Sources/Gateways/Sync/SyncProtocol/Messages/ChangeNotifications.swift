@@ -10,8 +10,8 @@ public struct RecordsNotification: SyncNotification, StreamedMessage {
   /// The cursor before this change. A client that is behind it has missed changes and pulls.
   public var previous: SpaceCursor = 0
   public var cursor: SpaceCursor = 0
-  /// The generation of the space's key-encryption key.
-  public var keyGeneration: Int32 = 0
+  /// The epoch of the space's key.
+  public var epoch: Int32 = 0
   /// The epoch that keys are being rewrapped for; nil when no rewrap is in progress.
   public var rewrapEpoch: Int32?
   public var records: [SyncRecord] = []
@@ -27,14 +27,14 @@ public struct RecordsNotification: SyncNotification, StreamedMessage {
 
   public init(from reader: inout CBORReader) throws(CBORError) {
     var (space, previous, cursor): (String?, Int64?, Int64?)
-    var (keyGeneration, records): (Int32?, [SyncRecord]?)
+    var (epoch, records): (Int32?, [SyncRecord]?)
     try reader.beginMap()
     while try reader.hasNext() {
       switch try reader.readTextView() {
       case "space": space = try reader.readText()
       case "prev": previous = try reader.readInt64()
       case "cursor": cursor = try reader.readInt64()
-      case "key_generation": keyGeneration = try reader.readInteger()
+      case "epoch", "key_generation": epoch = try reader.readInteger()
       case "rewrap_epoch": if try reader.hasValue() { rewrapEpoch = try reader.readInteger() }
       case "records": records = try reader.readList()
       default: try reader.skip()
@@ -43,16 +43,17 @@ public struct RecordsNotification: SyncNotification, StreamedMessage {
     self.space = try reader.required(space)
     self.previous = SpaceCursor(try reader.required(previous))
     self.cursor = SpaceCursor(try reader.required(cursor))
-    self.keyGeneration = try reader.required(keyGeneration)
+    self.epoch = try reader.required(epoch)
     self.records = try reader.required(records)
   }
 
   public func write(to writer: inout CBORWriter) {
-    writer.beginMap(5, and: rewrapEpoch != nil)
+    writer.beginMap(6, and: rewrapEpoch != nil)
     writer.field("space", space)
     writer.field("prev", previous.value)
     writer.field("cursor", cursor.value)
-    writer.field("key_generation", keyGeneration)
+    writer.field("epoch", epoch)
+    writer.field("key_generation", epoch)
     if let rewrapEpoch { writer.field("rewrap_epoch", rewrapEpoch) }
     writer.field("records", records)
     writer.end()
@@ -86,14 +87,27 @@ public struct FilesNotification: SyncNotification, Codable {
     /// Size in bytes; nil for an empty file.
     public var size: Int64?
     /// The wrapped key of the content.
-    public var dek: ByteBuffer?
+    public var dek: ByteBuffer? { didSet { wrappedDEK = dek } }
+    private var wrappedDEK: ByteBuffer?
     /// True for a deleted file; otherwise nil.
     public var isDeleted: Bool?
 
     public init() {}
 
+    public init(from decoder: any Decoder) throws {
+      let fields = try decoder.container(keyedBy: CodingKeys.self)
+      id = try fields.decode(String.self, forKey: .id)
+      recordID = try fields.decode(String.self, forKey: .recordID)
+      size = try fields.decodeIfPresent(Int64.self, forKey: .size)
+      wrappedDEK =
+        try fields.decodeIfPresent(ByteBuffer.self, forKey: .wrappedDEK)
+        ?? fields.decodeIfPresent(ByteBuffer.self, forKey: .dek)
+      dek = wrappedDEK
+      isDeleted = try fields.decodeIfPresent(Bool.self, forKey: .isDeleted)
+    }
+
     private enum CodingKeys: String, CodingKey {
-      case id, recordID = "record_id", size, dek, isDeleted = "deleted"
+      case id, recordID = "record_id", size, dek, wrappedDEK = "wrapped_dek", isDeleted = "deleted"
     }
   }
 }

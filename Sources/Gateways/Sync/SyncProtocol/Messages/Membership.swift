@@ -32,13 +32,18 @@ public struct AppendMemberCall: SyncCall, Codable {
   public var entryHash = ByteBuffer()
   /// Encrypted.
   public var payload = ByteBuffer()
+  /// The caller's word on the meaning of the payload.
+  public var kind: String?
 
   public init() {}
+
+  /// True if an invited user accepts or declines, for which the right to read is enough.
+  public var isInvitationReply: Bool { kind == "accept" || kind == "decline" }
 
   private enum CodingKeys: String, CodingKey {
     case space, ucan, expectedVersion = "expected_version", previousHash = "prev_hash", entryHash =
       "entry_hash"
-    case payload
+    case payload, kind
   }
 
   public struct Result: SyncMessage, Codable {

@@ -46,15 +46,30 @@ public struct PullBegin: SyncChunk, Codable {
   public var previous: SpaceCursor = 0
   /// The last change in the response.
   public var cursor: SpaceCursor = 0
-  /// The generation of the space's key-encryption key.
+  /// The epoch of the space's key.
+  public var epoch: Int32 = 0
+  /// The epoch for clients of February: the last one whose key they can derive.
   public var keyGeneration: Int32 = 0
   /// The epoch that keys are being rewrapped for; nil when no rewrap is in progress.
   public var rewrapEpoch: Int32?
 
   public init() {}
 
+  public init(from decoder: any Decoder) throws {
+    let fields = try decoder.container(keyedBy: CodingKeys.self)
+    space = try fields.decode(String.self, forKey: .space)
+    previous = try fields.decode(SpaceCursor.self, forKey: .previous)
+    cursor = try fields.decode(SpaceCursor.self, forKey: .cursor)
+    epoch =
+      try fields.decodeIfPresent(Int32.self, forKey: .epoch)
+      ?? fields.decode(Int32.self, forKey: .keyGeneration)
+    keyGeneration = try fields.decodeIfPresent(Int32.self, forKey: .keyGeneration) ?? epoch
+    rewrapEpoch = try fields.decodeIfPresent(Int32.self, forKey: .rewrapEpoch)
+  }
+
   private enum CodingKeys: String, CodingKey {
-    case space, previous = "prev", cursor, keyGeneration = "key_generation", rewrapEpoch = "rewrap_epoch"
+    case space, previous = "prev", cursor, epoch, keyGeneration = "key_generation", rewrapEpoch =
+      "rewrap_epoch"
   }
 }
 
@@ -103,7 +118,7 @@ public struct PulledRecord: SyncChunk, StreamedMessage {
   }
 
   public func write(to writer: inout CBORWriter) {
-    writer.beginMap(3, and: record.blob != nil, record.dek != nil, record.isDeleted)
+    writer.beginMap(3, and: record.blob != nil, record.dek != nil, record.dek != nil, record.isDeleted)
     writer.field("space", space)
     record.writeFields(to: &writer)
     writer.end()
@@ -132,14 +147,31 @@ public struct PulledFile: SyncChunk, Codable {
   /// Size in bytes; nil for an empty file.
   public var size: Int64?
   /// The wrapped key of the content.
-  public var dek = ByteBuffer()
+  public var dek = ByteBuffer() { didSet { wrappedDEK = dek } }
+  private var wrappedDEK = ByteBuffer()
   public var cursor: SpaceCursor = 0
   /// True for a deleted file; otherwise nil.
   public var isDeleted: Bool?
 
   public init() {}
 
+  public init(from decoder: any Decoder) throws {
+    let fields = try decoder.container(keyedBy: CodingKeys.self)
+    space = try fields.decode(String.self, forKey: .space)
+    id = try fields.decode(String.self, forKey: .id)
+    recordID = try fields.decode(String.self, forKey: .recordID)
+    size = try fields.decodeIfPresent(Int64.self, forKey: .size)
+    // betterbase-sync sends no key of a deleted file.
+    wrappedDEK =
+      try fields.decodeIfPresent(ByteBuffer.self, forKey: .wrappedDEK)
+      ?? fields.decodeIfPresent(ByteBuffer.self, forKey: .dek) ?? ByteBuffer()
+    dek = wrappedDEK
+    cursor = try fields.decode(SpaceCursor.self, forKey: .cursor)
+    isDeleted = try fields.decodeIfPresent(Bool.self, forKey: .isDeleted)
+  }
+
   private enum CodingKeys: String, CodingKey {
-    case space, id, recordID = "record_id", size, dek, cursor, isDeleted = "deleted"
+    case space, id, recordID = "record_id", size, dek, wrappedDEK = "wrapped_dek", cursor, isDeleted =
+      "deleted"
   }
 }

@@ -20,13 +20,14 @@ public struct CreateSpaceCall: SyncCall, Codable {
   public struct Result: SyncMessage, Codable {
     /// In canonical form.
     public var id = ""
-    /// The generation of the space's key-encryption key.
-    public var keyGeneration: Int32 = 1
+    /// The epoch of the space's key.
+    public var epoch: Int32 = 1 { didSet { keyGeneration = epoch } }
+    private var keyGeneration: Int32 = 1
 
     public init() {}
 
     private enum CodingKeys: String, CodingKey {
-      case id, keyGeneration = "key_generation"
+      case id, epoch, keyGeneration = "key_generation"
     }
   }
 }
@@ -41,11 +42,16 @@ public struct BeginEpochCall: SyncCall, Codable {
   public var epoch: Int32 = 0
   /// Set to reject keys of earlier generations from now on.
   public var setsMinimum: Bool?
+  /// February's name of `setsMinimum`.
+  public var setsMinimumGeneration: Bool?
 
   public init() {}
 
+  /// The version of the client, if the field names show it.
+  public var version: ClientVersion? { ClientVersion(february: setsMinimumGeneration, current: setsMinimum) }
+
   private enum CodingKeys: String, CodingKey {
-    case space, ucan, epoch, setsMinimum = "set_min_key_generation"
+    case space, ucan, epoch, setsMinimum = "set_min_epoch", setsMinimumGeneration = "set_min_key_generation"
   }
 
   /// The new epoch, or a conflict, which has an `error`.

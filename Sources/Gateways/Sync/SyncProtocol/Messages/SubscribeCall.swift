@@ -37,7 +37,9 @@ public struct SubscribeResult: SyncMessage, Codable {
   public struct Space: SyncMessage, Codable {
     public var id = ""
     public var cursor: SpaceCursor = 0
-    /// The generation of the space's key-encryption key.
+    /// The epoch of the space's key.
+    public var epoch: Int32 = 0
+    /// The epoch for clients of February: the last one whose key they can derive.
     public var keyGeneration: Int32 = 0
     /// The epoch that keys are being rewrapped for; nil when no rewrap is in progress.
     public var rewrapEpoch: Int32?
@@ -48,8 +50,21 @@ public struct SubscribeResult: SyncMessage, Codable {
 
     public init() {}
 
+    public init(from decoder: any Decoder) throws {
+      let fields = try decoder.container(keyedBy: CodingKeys.self)
+      id = try fields.decode(String.self, forKey: .id)
+      cursor = try fields.decode(SpaceCursor.self, forKey: .cursor)
+      epoch =
+        try fields.decodeIfPresent(Int32.self, forKey: .epoch)
+        ?? fields.decode(Int32.self, forKey: .keyGeneration)
+      keyGeneration = try fields.decodeIfPresent(Int32.self, forKey: .keyGeneration) ?? epoch
+      rewrapEpoch = try fields.decodeIfPresent(Int32.self, forKey: .rewrapEpoch)
+      token = try fields.decodeIfPresent(String.self, forKey: .token)
+      peers = try fields.decodeIfPresent([Peer].self, forKey: .peers)
+    }
+
     private enum CodingKeys: String, CodingKey {
-      case id, cursor, keyGeneration = "key_generation", rewrapEpoch = "rewrap_epoch", token, peers
+      case id, cursor, epoch, keyGeneration = "key_generation", rewrapEpoch = "rewrap_epoch", token, peers
     }
   }
 

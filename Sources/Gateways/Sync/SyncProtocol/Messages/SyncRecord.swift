@@ -23,7 +23,7 @@ public struct SyncRecord: StreamedMessage {
   }
 
   public func write(to writer: inout CBORWriter) {
-    writer.beginMap(2, and: blob != nil, dek != nil, isDeleted)
+    writer.beginMap(2, and: blob != nil, dek != nil, dek != nil, isDeleted)
     writeFields(to: &writer)
     writer.end()
   }
@@ -33,7 +33,10 @@ public struct SyncRecord: StreamedMessage {
     writer.field("id", id)
     if let blob { writer.field("blob", blob) }
     writer.field("cursor", cursor.value)
-    if let dek { writer.field("dek", dek) }
+    if let dek {
+      writer.field("dek", dek)
+      writer.field("wrapped_dek", dek)
+    }
     if isDeleted { writer.field("deleted", true) }
   }
 
@@ -48,7 +51,7 @@ public struct SyncRecord: StreamedMessage {
       case "id": id = try reader.readText()
       case "blob": if try reader.hasValue() { record.blob = try reader.readBytes() }
       case "cursor": cursor = try reader.readInt64()
-      case "dek": if try reader.hasValue() { record.dek = try reader.readBytes() }
+      case "dek", "wrapped_dek": if try reader.hasValue() { record.dek = try reader.readBytes() }
       case "deleted": if try reader.hasValue() { record.isDeleted = try reader.readBool() }
       default: try reader.skip()
       }
@@ -101,7 +104,7 @@ public struct RecordFrames: Sendable {
     buffer.append(envelope)
     var writer = CBORWriter(appendingTo: &buffer)
     // Without content there is `deleted` instead.
-    writer.beginMap(count: key == nil ? 4 : 5)
+    writer.beginMap(count: key == nil ? 4 : 6)
     writer.field("space", space)
     writer.field("id", id.text())
     if let content {
@@ -111,6 +114,8 @@ public struct RecordFrames: Sendable {
     writer.field("cursor", cursor.value)
     if let key {
       writer.write(literal: "dek")
+      writer.write(bytes: key)
+      writer.write(literal: "wrapped_dek")
       writer.write(bytes: key)
     }
     if content == nil { writer.field("deleted", true) }

@@ -61,7 +61,8 @@ extension AppendMemberCall {
       throw RPCError(.badRequest, "entry_hash must be 32 bytes")
     }
     guard !payload.isEmpty else { throw RPCError(.badRequest, "missing payload") }
-    guard payload.count <= SyncLimits.blobBytesMaximum else {
+    let maximum = isInvitationReply ? SyncLimits.invitationReplyBytesMaximum : SyncLimits.blobBytesMaximum
+    guard payload.count <= maximum else {
       throw RPCError(.payloadTooLarge, "payload too large")
     }
     guard stated == SHA256.hash(payload) else {
@@ -105,13 +106,15 @@ private func checkInvitation(to mailbox: String, _ payload: String) throws(RPCEr
 
 extension RewrapKeysCall {
   /// Validates the keys, and returns them with the ids of their records or files.
-  public func checkedKeys() throws(RPCError) -> [(id: UUID, key: WrappedKey)] {
-    var checked: [(id: UUID, key: WrappedKey)] = []
+  public func checkedKeys() throws(RPCError) -> [ReplacedKey] {
+    var checked: [ReplacedKey] = []
     checked.reserveCapacity(keys.count)
     for entry in keys {
       guard let id = UUID(entry.id) else { throw RPCError(.badRequest, "invalid id") }
-      guard let key = WrappedKey(entry.dek) else { throw RPCError(.badRequest, "invalid wrapped dek") }
-      checked.append((id, key))
+      guard let bytes = entry.wrappedDEK ?? entry.dek, bytes == entry.dek ?? bytes,
+        let key = WrappedKey(bytes)
+      else { throw RPCError(.badRequest, "invalid wrapped dek") }
+      checked.append(ReplacedKey(id, key, observed: entry.observed))
     }
     return checked
   }

@@ -316,12 +316,13 @@ enum EventComments {
     varve.sync.v1.PushedRecord.previous_cursor The cursor of the record's previous change; 0: the record is new.
     varve.sync.v1.PushedRecord.content Encrypted content; not set: the record was deleted.
     varve.sync.v1.PushedRecord.wrapped_key The wrapped content key: 44 bytes, or empty for none.
-    varve.sync.v1.DeletedFile A file deleted together with its record.
+    varve.sync.v1.DeletedFile A deleted file.
     varve.sync.v1.RecordsPushed Records of a space were changed in one atomic push.
     varve.sync.v1.RecordsPushed.cursor The cursor of this change: one more than the space's previous one.
-    varve.sync.v1.RecordsPushed.deleted_files The files of the records that were deleted.
+    varve.sync.v1.RecordsPushed.deleted_files The files that were deleted, with their records or alone.
     varve.sync.v1.RecordsPushed.key_generation The key generation of the space at that time, and the one of a rewrap in progress; 0: none.
     varve.sync.v1.RecordsPushed.connection_id The connection that pushed, which gets no notification; empty: none.
+    varve.sync.v1.RecordsPushed.has_only_current_clients True if all keys that were pushed to the space came from current clients; not set: as before.
     varve.sync.v1.FileRecorded A file was stored. The event holds its metadata only.
     varve.sync.v1.FileRecorded.cursor The cursor of this change.
     varve.sync.v1.FileRecorded.record_id The record that it belongs to.
@@ -341,6 +342,10 @@ enum EventComments {
     varve.sync.v1.TokenRevoked.connection_id The connection that revoked it, which gets no notification; empty: none.
     varve.sync.v1.EpochBegan A space has a new key generation, and the rewrap of its keys began.
     varve.sync.v1.EpochBegan.min_key_generation The oldest key generation that new keys may be wrapped with.
+    varve.sync.v1.EpochBegan.has_random_key True if the new key is random, false if it is derived from the former one; not set: unknown.
+    varve.sync.v1.KeyShare The key of an epoch, encrypted for one member.
+    varve.sync.v1.KeyShare.member_did The public key of the member, as a DID.
+    varve.sync.v1.EpochKeyDecided The key of an epoch was decided: it is the random key in the shares or, without shares, derived from the former key.
     varve.sync.v1.EpochCompleted The rewrap is complete: all keys are wrapped with the new generation.
     varve.sync.v1.WrappedKey The wrapped key of a record or a file.
     varve.sync.v1.RecordKeysRewrapped Keys of records were rewrapped. The contents did not change.

@@ -126,7 +126,7 @@ public struct Varve_Sync_V1_PushedRecord: Protobuf.Message {
   ])
 }
 
-/// A file deleted together with its record.
+/// A deleted file.
 public struct Varve_Sync_V1_DeletedFile: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -165,7 +165,7 @@ public struct Varve_Sync_V1_RecordsPushed: Protobuf.Message {
 
   public var records: [Varve_Sync_V1_PushedRecord] = []
 
-  /// The files of the records that were deleted.
+  /// The files that were deleted, with their records or alone.
   public var deletedFiles: [Varve_Sync_V1_DeletedFile] = []
 
   /// The key generation of the space at that time, and the one of a rewrap in progress; 0: none.
@@ -179,8 +179,17 @@ public struct Varve_Sync_V1_RecordsPushed: Protobuf.Message {
     set { self._connectionID = newValue.isEmpty ? nil : newValue }
   }
 
+  /// True if all keys that were pushed to the space came from current clients; not set: as before.
+  public var hasOnlyCurrentClients: Bool {
+    get { self._hasOnlyCurrentClients ?? false }
+    set { self._hasOnlyCurrentClients = newValue }
+  }
+  public var hasHasOnlyCurrentClients: Bool { self._hasOnlyCurrentClients != nil }
+  public mutating func clearHasOnlyCurrentClients() { self._hasOnlyCurrentClients = nil }
+
   private var _spaceID: ByteBuffer?
   private var _connectionID: ByteBuffer?
+  private var _hasOnlyCurrentClients: Bool?
 
   public init() {}
 
@@ -192,6 +201,7 @@ public struct Varve_Sync_V1_RecordsPushed: Protobuf.Message {
     .plain(5, .int32, MemoryLayout<Self>.offset(of: \.keyGeneration)),
     .plain(6, .int32, MemoryLayout<Self>.offset(of: \.rewrapEpoch)),
     .plain(7, .bytes, MemoryLayout<Self>.offset(of: \._connectionID)),
+    .optional(8, .bool, MemoryLayout<Self>.offset(of: \._hasOnlyCurrentClients)),
   ])
 }
 
@@ -395,7 +405,16 @@ public struct Varve_Sync_V1_EpochBegan: Protobuf.Message {
   /// The oldest key generation that new keys may be wrapped with.
   public var minKeyGeneration: Int32 = 0
 
+  /// True if the new key is random, false if it is derived from the former one; not set: unknown.
+  public var hasRandomKey: Bool {
+    get { self._hasRandomKey ?? false }
+    set { self._hasRandomKey = newValue }
+  }
+  public var hasHasRandomKey: Bool { self._hasRandomKey != nil }
+  public mutating func clearHasRandomKey() { self._hasRandomKey = nil }
+
   private var _spaceID: ByteBuffer?
+  private var _hasRandomKey: Bool?
 
   public init() {}
 
@@ -403,6 +422,53 @@ public struct Varve_Sync_V1_EpochBegan: Protobuf.Message {
     .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._spaceID)),
     .plain(2, .int32, MemoryLayout<Self>.offset(of: \.epoch)),
     .plain(3, .int32, MemoryLayout<Self>.offset(of: \.minKeyGeneration)),
+    .optional(4, .bool, MemoryLayout<Self>.offset(of: \._hasRandomKey)),
+  ])
+}
+
+/// The key of an epoch, encrypted for one member.
+public struct Varve_Sync_V1_KeyShare: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// The public key of the member, as a DID.
+  public var memberDid: String = ""
+
+  public var wrappedKey: ByteBuffer {
+    get { self._wrappedKey ?? ByteBuffer() }
+    set { self._wrappedKey = newValue.isEmpty ? nil : newValue }
+  }
+
+  private var _wrappedKey: ByteBuffer?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.sync.v1.KeyShare", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.memberDid)),
+    .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._wrappedKey)),
+  ])
+}
+
+/// The key of an epoch was decided: it is the random key in the shares or, without shares, derived from the former key.
+public struct Varve_Sync_V1_EpochKeyDecided: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var spaceID: ByteBuffer {
+    get { self._spaceID ?? ByteBuffer() }
+    set { self._spaceID = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var epoch: Int32 = 0
+
+  public var shares: [Varve_Sync_V1_KeyShare] = []
+
+  private var _spaceID: ByteBuffer?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.sync.v1.EpochKeyDecided", [
+    .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._spaceID)),
+    .plain(2, .int32, MemoryLayout<Self>.offset(of: \.epoch)),
+    .repeated(3, Varve_Sync_V1_KeyShare.self, MemoryLayout<Self>.offset(of: \.shares)),
   ])
 }
 
