@@ -47,6 +47,24 @@ async def test_a_device_that_starts_while_another_writes_receives_each_change_on
     assert [laptop.link.received_records[note] for note in notes] == [1] * len(notes)
 
 
+async def test_a_change_that_has_lost_two_conflicts_in_a_row_is_still_sent(world):
+    world.start()
+    phone, laptop = await world.household("anna", "anna", kind=CurrentDevice)
+    note = phone.write("first")
+    await laptop.has("first")
+    push = laptop.pause("before a push")
+    laptop.edit(note, "laptop")
+    for number in range(2):
+        await push.reached()
+        phone.edit(note, f"phone {number}")
+        await phone.has_sent_everything()
+        reached, push = push, laptop.pause("before a push")
+        reached.end.set()
+    push.end.set()
+    await eventually("both to have the same text", lambda: phone.texts() == laptop.texts() == ["laptop"])
+    assert laptop.refusals.count("conflict") == 2
+
+
 async def test_a_device_of_february_keeps_its_workarounds_beside_a_current_one(world):
     world.start()
     phone = await world.device("anna", kind=CurrentDevice)

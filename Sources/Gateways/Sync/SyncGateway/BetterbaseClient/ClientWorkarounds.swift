@@ -100,7 +100,7 @@ struct ClientWorkarounds {
   /// The changes that a pull has to repeat.
   func repetition(of space: SpaceID, since: SpaceCursor) -> MissedChanges.Repetition {
     guard let key = missedChangesKey(space) else { return MissedChanges.Repetition(since: since) }
-    let appStarts = !state.hasSubscribed && shared.uses(.interruptedPulls)
+    let appStarts = state.mayBeFebruaryClient && !state.hasSubscribed && shared.uses(.interruptedPulls)
     return shared.missedChanges.withLock { $0.repetition(for: key, since: since, appStarts: appStarts) }
   }
 

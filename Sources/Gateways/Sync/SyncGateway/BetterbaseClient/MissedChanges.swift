@@ -106,12 +106,12 @@ extension Range<SpaceCursor> {
 extension ClientWorkarounds {
   /// Nil for other clients.
   func missedChangesKey(_ space: SpaceID) -> MissedChanges.Key? {
-    guard state.mayBeFebruaryClient, let mailbox = connection.mailbox else { return nil }
+    guard state.isBetterbaseClient, let mailbox = connection.mailbox else { return nil }
     return MissedChanges.Key(mailbox: mailbox, space: space)
   }
 
   func noteConflicts(of call: PushCall, _ result: PushResult) {
-    guard state.mayBeFebruaryClient, shared.uses(.conflictingRecords),
+    guard state.isBetterbaseClient, shared.uses(.conflictingRecords),
       result.isOK || result.error == .conflict,
       let key = SpaceID(named: call.space).flatMap(missedChangesKey)
     else { return }
@@ -123,6 +123,7 @@ extension ClientWorkarounds {
 
   /// Notes the pulls whose records the client has perhaps not applied yet.
   func noteInterruptedPulls() {
+    guard state.mayBeFebruaryClient else { return }
     for (space, pull) in state.recentPulls.unapplied(at: loop.now) {
       guard let key = missedChangesKey(space) else { return }
       shared.missedChanges.withLock { $0.interrupted(since: pull.lowerBound, upTo: pull.upperBound, key) }

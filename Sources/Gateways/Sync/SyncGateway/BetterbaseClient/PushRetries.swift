@@ -43,8 +43,8 @@ extension ClientWorkarounds {
 
   private func repeatPush(of record: UUID, after error: ErrorCode) {
     guard shared.uses(.refusedPushes) else { return }
-    // Other clients resolve conflicts themselves.
-    guard state.mayBeFebruaryClient || error.isStaleKey,
+    // Other clients resolve conflicts themselves. Betterbase's current client tries only once more.
+    guard state.isBetterbaseClient || error.isStaleKey,
       state.refusedRecords.count < Self.retriesMaximum, !state.refusedRecords.contains(record),
       let delay = shared.retries.withLock({ $0.delay(after: error, of: record) })
     else { return }
