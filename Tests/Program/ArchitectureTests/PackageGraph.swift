@@ -104,7 +104,7 @@ enum ImportRules {
     ["Crypto", "Protobuf", "Disk", "CommandLine", "Observability", "HTTP"],
     ["TLS", "LibP2P"],
     ["HTTPServer", "HTTPClient", "MySQL", "Redis"],
-    ["WebSocket", "GRPC", "S3", "Identity"],
+    ["WebSocket", "GRPC", "S3", "Identity", "OTLP"],
     ["Etcd"],
   ]
 
