@@ -298,6 +298,7 @@ async def current_names(port, alice, bob):
     record = change(0, b"x", wrapped_dek=dek(1))
     assert (await a.call("push", **admin, changes=[record | {"nonce": b"needed"}]))[0] == "invalid_params"
     assert await a.call("push", **admin, epoch=1, changes=[record]) == {"ok": True, "cursor": 1}
+    assert await a.call("push", **admin, changes=[change(0, b"no key")]) == {"ok": False, "error": "bad_request"}
     entry = {"expected_version": 0, "entry_hash": hashlib.sha256(payload).digest(), "payload": payload}
     assert (await b.call("membership.append", **reader, **entry))[0] == "forbidden"
     assert (await b.call("membership.append", **reader, **entry, kind="accept"))["chain_seq"] == 1

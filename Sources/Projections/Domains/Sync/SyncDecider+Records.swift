@@ -13,7 +13,9 @@ extension SyncDecider {
     var reply = Reply()
     reply.cursor = space.cursor.value
     if changes.isEmpty { return unchanged(reply) }
+    let needsKeys = space.hasOnlyCurrentClients || space.lastDerivedEpoch != nil
     for change in changes {
+      if needsKeys, change.content != nil, change.key == nil { return .refused(.missingKey(change.id)) }
       if let key = change.key, let refusal = refusal(of: key, for: change.id, in: space) {
         return .refused(refusal)
       }

@@ -30,6 +30,8 @@ public enum SyncError: Error, Hashable, Codable, Sendable {
 
   // MARK: Keys
 
+  /// The content has no key, in a space whose clients cannot read such a record.
+  case missingKey(UUID)
   /// The key generation is no longer accepted.
   case staleKey(UUID, epoch: Int, minimum: Int)
   /// The key has another generation than required.
@@ -90,6 +92,7 @@ extension SyncError: CustomStringConvertible {
     case .noFile(let id): "there is no file \(id) in this space"
     case .beingPurged(let id):
       "the earlier bytes of the file \(id) are being removed or replaced: try again later"
+    case .missingKey(let id): "the record \(id) has no key, so no device of this space could read it"
     case .staleKey(let id, let epoch, let minimum):
       "the key of \(id) is wrapped for generation \(epoch), the oldest that is taken is \(minimum)"
     case .wrongEpoch(let id, let epoch, let current):

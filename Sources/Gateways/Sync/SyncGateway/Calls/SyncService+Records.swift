@@ -98,7 +98,7 @@ extension RPCError {
         case .noSpace: .notFound
         case .notPersonal: .forbidden
         case .staleKey, .outdatedClient: call.staleKeyCode
-        case .wrongEpoch, .duplicateRecord: .badRequest
+        case .wrongEpoch, .missingKey, .duplicateRecord: .badRequest
         case .tooManyRecords, .contentTooLarge, .pushTooLarge: .payloadTooLarge
         default: nil
         }
