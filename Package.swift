@@ -269,7 +269,10 @@ let gateways: [Target] = [
   library("Gateways/Sync/SyncProtocol", .speed, on: "Sync"),
   library("Gateways/Sync/SyncGateway", .speed, on: "Identity", "S3", "SyncProtocol", "WebSocket"),
   library("Gateways/Sync/SyncOnCluster", .off, on: "FilesOnCluster", "SyncGateway"),
-  library("Gateways/Tables/TablesGateway", .speed, on: "HTTPServer", "Publishing", "SQLSubset"),
+  .target(
+    name: "TablesClientAsset", path: "Sources/Gateways/Tables/TablesClientAsset", exclude: ["varve.js"]),
+  library(
+    "Gateways/Tables/TablesGateway", .speed, on: "HTTPServer", "Publishing", "SQLSubset", "TablesClientAsset"),
   library("Gateways/Relay/RelayGateway", .size, on: "HTTPServer", "Features", "Projections"),
 ]
 

@@ -47,6 +47,9 @@ nav:
       - Tables:
           - guides/tables/declaring.md
           - guides/tables/reading.md
+          - guides/tables/users.md
+          - guides/tables/timers.md
+          - guides/tables/combining.md
           - guides/console.md
       - Kafka and MySQL:
           - guides/kafka/clients.md
@@ -117,6 +120,7 @@ nav:
       - Protocols:
           - reference/admin-api.md
           - reference/protocols/tables-http.md
+          - reference/javascript.md
           - reference/protocols/files-http.md
           - reference/protocols/files-grpc.md
           - reference/protocols/sync.md

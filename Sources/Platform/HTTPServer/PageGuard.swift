@@ -9,19 +9,22 @@ import TLS
 public struct PageGuard: Sendable {
   /// The other origins whose pages may use the port, or `*`.
   public var origins: [String] = []
-  /// True if a link on another site may open a page of the port in a whole window.
-  public var allowsLinks: Bool
+  /// True for the paths that a link on another site may open in a whole window.
+  private let allowsLink: @Sendable (_ path: String) -> Bool
   /// The names of the port, in addition to `localhost`, the names in its certificates and the hosts of `origins`.
   public var hosts: [String] = []
   /// The configuration key that makes a further name known, for messages.
   public var hostsKey: String?
 
-  public init(allowsLinks: Bool = false) { self.allowsLinks = allowsLinks }
+  public init(allowsLink: @escaping @Sendable (_ path: String) -> Bool = { _ in false }) {
+    self.allowsLink = allowsLink
+  }
 
   public func admits(_ request: HTTPRequestHead, scheme: HTTPScheme) -> Bool {
     guard request.isFromOtherSite(scheme: scheme) else { return true }
     if origins.contains(where: { $0 == "*" || $0 == request.fields["origin"] }) { return true }
-    return allowsLinks && request.method == .get && request.fields["sec-fetch-dest"] == "document"
+    return request.method == .get && request.fields["sec-fetch-dest"] == "document"
+      && allowsLink(request.path)
   }
 
   func knows(_ host: String, certified: [String]) -> Bool {

@@ -1,4 +1,4 @@
-import Core
+public import Core
 import Crypto
 import HTTP
 public import HTTPClient
@@ -12,14 +12,17 @@ public struct ProviderUser: Sendable {
   public let subject: String
   /// The last second since 1970 at which the user's token is valid.
   public let expires: Int64
+  /// The verified claims of the token, as a JSON object.
+  public let claims: ByteBuffer
 
-  public init(subject: String, expires: Int64) {
+  public init(subject: String, expires: Int64, claims: ByteBuffer) {
     self.subject = subject
     self.expires = expires
+    self.claims = claims
   }
 
   public static let subjectForm =
-    "the URL of an issuer without a final slash, # and the claim sub, as in https://login.example.com#anna"
+    "the URL of an issuer without a final slash, # and the claim sub, as in https://login.example.com#anna, or #* for all users"
 
   /// The URL of the issuer in a subject; nil if no user can have the subject.
   public static func issuer(ofSubject subject: String) -> String? {
@@ -93,7 +96,12 @@ public final class IdentityProviders: Sendable {
     guard let token = try? AccessToken(parsing: text, algorithms: Self.algorithms) else { return nil }
     do { return try await verify(token, by: policy) } catch {
       if error == .unavailable { throw error }
-      logger.info("token of an identity provider refused", ["cause": .error(error)])
+      logger.info(
+        "token of an identity provider refused",
+        [
+          "cause": .error(error), "issuer": .string(String((token.claims.issuer ?? "").prefix(200))),
+          "audiences": .string(String(token.claims.audiences.joined(separator: " ").prefix(200))),
+        ])
       return nil
     }
   }
@@ -104,7 +112,8 @@ public final class IdentityProviders: Sendable {
     let issuer = try policy.issuer(of: token)
     let key = try await keys.key(named: token.keyID, of: issuer)
     let verified = try policy.verify(token, key: key, now: time.wall.seconds)
-    return ProviderUser(subject: "\(issuer.url)#\(verified.subject)", expires: verified.expires)
+    return ProviderUser(
+      subject: "\(issuer.url)#\(verified.subject)", expires: verified.expires, claims: token.compact.payload)
   }
 
   // MARK: Browsers

@@ -94,7 +94,7 @@ extension FeatureScope {
     api: @autoclosure @escaping @Sendable () -> APIResponder? = nil, servicesOff: [String] = []
   ) async throws {
     var http = http
-    http.pageGuard = http.pageGuard ?? PageGuard(allowsLinks: true)
+    http.pageGuard = http.pageGuard ?? PageGuard { _ in true }
     http.connections.isAdmin = true
     // The reserve for probes is a part of the connections that the port really gets.
     http.connections.connectionsMaximum = min(http.connections.connectionsMaximum, loops.descriptors.admin)

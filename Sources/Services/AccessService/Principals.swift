@@ -183,24 +183,35 @@ package final class Principals: Sendable {
     try await catchUp()
   }
 
-  /// The rights of a client with or without a token; nil if the token is unknown.
-  @Sendable package func confirmedRights(ofToken token: String?) async throws -> LogAccess.Rights? {
-    guard let token else { return rules.anonymousRights }
-    let find = try await lookup(ofToken: token)
-    if let rights = find(rules), !features.isInCluster || rights.principal?.source != .log {
-      return rights
+  /// The rights of a client of the tables, with the claims of a provider's token; nil if the token is unknown.
+  @Sendable package func rightsOnTables(ofToken token: String?) async throws
+    -> (rights: LogAccess.Rights, claims: ByteBuffer?)?
+  {
+    guard let token else { return (rules.anonymousRights, nil) }
+    let user = try await providers?.user(withToken: token)
+    func find(in rules: LogAccess) -> LogAccess.Rights? {
+      guard let user else { return rules.rights(ofToken: token) }
+      return rules.rightsOnTables(ofSubject: user.subject)?.until(expiry(of: user))
     }
-    // Another node may just have added or revoked the principal.
-    try await confirm()
-    return find(await rules { find($0) != nil })
+    var rights = find(in: rules)
+    if rights.map({ features.isInCluster && $0.dependsOnLog }) ?? true {
+      // Another node may just have added or revoked the principal.
+      try await confirm()
+      rights = find(in: await rules { find(in: $0) != nil })
+    }
+    return rights.map { ($0, user?.claims) }
+  }
+
+  private func expiry(of user: ProviderUser) -> @Sendable () -> Bool {
+    { [time = features.context.time, expires = user.expires] in time.wall.seconds > expires }
   }
 
   /// Verifies a bearer token, which is a principal's own or comes from an identity provider. Returns the function that finds the token's
   /// rights under the rules of a port.
   package func lookup(ofToken token: String) async throws -> @Sendable (LogAccess) -> LogAccess.Rights? {
     guard let user = try await providers?.user(withToken: token) else { return { $0.rights(ofToken: token) } }
-    let time = features.context.time
-    return { $0.rights(ofSubject: user.subject)?.until { time.wall.seconds > user.expires } }
+    let hasExpired = expiry(of: user)
+    return { $0.rights(ofSubject: user.subject)?.until(hasExpired) }
   }
 
   /// Returns the rules for checking a client. An unknown principal may just have been added by another node, so the log is asked first.

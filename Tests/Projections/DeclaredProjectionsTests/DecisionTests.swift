@@ -175,19 +175,19 @@ private func failures(of tests: String, _ text: String, from input: String = "t 
       insert into t values (:a, :b, :c, :d);
       """
     let declaration = try Declaration(name: "p", text: "-- @from t guarded\n" + text)
-    let records = [(1, 1, 1, 1), (1, 1, 1, 1), (2, 1, 1, 1), (2, 2, 1, 1), (2, 2, 2, 1)].enumerated().map {
-      let value = ByteBuffer(#"{"a": \#($1.0), "b": "\#($1.1)", "c": "\#($1.2)", "d": "\#($1.3)"}"#)
-      return StoredRecord(offset: Int64($0), timestamp: 0, record: Record(value: value, timestamp: 0))
+    let given = [(1, 1, 1, 1), (1, 1, 1, 1), (2, 1, 1, 1), (2, 2, 1, 1), (2, 2, 2, 1)].map {
+      #"-- @given {"a": \#($0.0), "b": "\#($0.1)", "c": "\#($0.2)", "d": "\#($0.3)"}"#
     }
+    let test = try TestFile((["-- @test t"] + given).joined(separator: "\n"), of: declaration).tests[0]
     for postgres in [nil, try postgresIfTested()] {
-      let verdicts = try await withLoops { loops in
+      let causes = try await withLoops { loops in
         try await Store.withTemporary(in: postgres, on: loops.next()) { store in
           try await store.change { try await $0.create(declaration) }
-          return try await TrialGuard(declaration, of: declaration.topics[0], in: store).decide(records)
+          return try await TrialGuard(declaration, of: declaration.topics[0], in: store).take(
+            test.events[...])
         }
       }
-      var names: [Substring] = []
-      for case .refused(let cause) in verdicts { names.append(cause.split(separator: " ")[5]) }
+      let names = causes.compactMap { $0?.split(separator: " ")[5] }
       #expect(names == ["first", "second", "third", "fourth"])
     }
   }

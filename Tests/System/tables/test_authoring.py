@@ -51,7 +51,7 @@ def test_examples_have_no_warnings_and_pass_their_tests_on_both_stores(postgres,
     assert list(folder.iterdir()) == []
     (folder / "url").write_text(postgres.address + "\n")
     output = projections(EXAMPLES, "test", "--postgres", folder / "url").stdout
-    assert output.count("passed on SQLite and PostgreSQL") == 4
+    assert output.count("passed on SQLite and PostgreSQL") == 5
     assert postgres.query("select nspname from pg_namespace where nspname like 'varve_test%'") == ""
     assert "violates check constraint" in (postgres.folder / "postgres.log").read_text()
 

@@ -4,6 +4,7 @@ import collections
 import concurrent.futures
 import contextlib
 import json
+import shutil
 import sys
 
 import pytest
@@ -312,15 +313,15 @@ def test_a_generated_client_reads_and_writes(folder):
 def test_two_browsers_cannot_book_one_seat(folder):
     from playwright.sync_api import expect
 
-    settings = {
-        "projections.folder": str(ROOT / "docs/examples/projections"),
-        "access.anonymous_projections": {"seats": "append"},
-    }
+    tutorial = (ROOT / "docs/start/application.md").read_text()
+    (folder / "cinema.sql").write_text(tutorial.split("<<'END'\n")[1].partition("END\n")[0])
+    shutil.copy(ROOT / "docs/examples/projections/cinema.html", folder)
+    settings = {"projections.folder": str(folder), "access.anonymous_projections": {"cinema": "append"}}
     with Node(folder, ports() | settings).start() as node, chromium() as browser:
-        wait("the example", lambda: node.run("query", "seats", "taken"), ignoring=AssertionError)
+        wait("the example", lambda: node.run("query", "cinema", "taken"), ignoring=AssertionError)
         pages = {name: browser.new_page() for name in ("Anna", "Ben")}
         for name, page in pages.items():
-            page.goto(f"http://{node.settings['projections.http.listen']}/projections/seats/index.html")
+            page.goto(f"http://{node.settings['projections.http.listen']}/projections/cinema/index.html")
             page.fill("#guest", name)
         for name, holder, status in [
             ("Anna", "Anna", ""),

@@ -23,6 +23,7 @@ final class StreamSource: Sendable {
   let results = MemoryBudget(bytesMaximum: 256 << 20, uncountedBytes: 0)
   let readCounts: MetricFamily<Counter>
   fileprivate let places: MemoryBudget
+  fileprivate let placesOfUsers = UserPlaces(32, of: "streams")
 
   init(
     _ log: EventLog, _ service: QueryService, metrics: MetricRegistry,
@@ -78,6 +79,7 @@ final class StreamSession {
   let loop: EventLoop
   let wakeup: AsyncCondition
   private let place: MemoryBudget.Reservation
+  private let placeOfUser: UserPlaces.Place?
   /// The time of the next heartbeat; nil until the preamble has been sent.
   fileprivate var heartbeat: MonotonicInstant?
   /// The condition that the client knows.
@@ -87,6 +89,7 @@ final class StreamSession {
     self.client = client
     self.loop = loop
     wakeup = AsyncCondition(loop)
+    placeOfUser = try source.placesOfUsers.take(for: client)
     place = MemoryBudget.Reservation(source.places, user: client.account)
     guard place.tryResize(to: 1) else { throw .busy("too many streams are open") }
   }

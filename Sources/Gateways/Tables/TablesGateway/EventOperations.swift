@@ -34,6 +34,7 @@ extension PublishedSchema {
       .responds(409, "A key has another version.", .json(.failure))
       .responds(410, "The events were appended earlier, and have been erased.", .json(.failure))
       .responds(413, "The events are too large.", .json(.failure))
+      .responds(507, "The topic has no disk space left.", .json(.failure))
   }
 
   var historyOperation: Operation {

@@ -40,6 +40,13 @@ struct EventRoutes: Sendable {
         "the parameter topic must name one of the projection's topics",
         hint: "choose from \(topics.filter { allows($0) }.map(\.text).joined(separator: ", "))")
     }
+    let isGuarded = tables.schema.inputs.contains { $0.isGuarded && $0.topic == topic }
+    // Without a guard, one wrong event could stop the tables for all users.
+    if !isGuarded && client.rights?.isUser(of: name) == true {
+      throw TablesError(
+        403, "forbidden", "the users of a provider can append only to a guarded topic",
+        hint: "add `guarded` to @from")
+    }
     let key = exchange.request.fields["idempotency-key"]
     guard (1...255).contains(key?.utf8.count ?? 1) else {
       throw TablesError.invalid("an Idempotency-Key has 1 to 255 bytes")
@@ -54,8 +61,12 @@ struct EventRoutes: Sendable {
     // The token may have been revoked while the body was arriving.
     guard allows(topic) else { throw client.denial(of: .append, on: name) }
     var request = AppendRequest(events, to: topic.text, of: name)
-    request.caller = client.rights?.caller(of: name)
-    request.idempotencyKey = key.map { "\(client.name ?? "")\n\($0)" }
+    let identity = client.identity(in: name)
+    if client.rights?.caller(of: name) != nil { request.caller = identity }
+    if client.rights?.allows(.append, on: .topic(topic.text)) == false {
+      request.endUser = identity == nil ? exchange.guestName : client.account
+    }
+    request.idempotencyKey = key.map { "\(identity?.name ?? "")\n\($0)" }
 
     switch await submit(request) {
     case .refused(let refusal): throw TablesError(refusal)
@@ -206,8 +217,8 @@ extension AppendRequest {
   /// Parses the body of a request.
   public static func events(in body: JSONValue) throws(TablesError) -> [Event] {
     let hint = #"the body is a list such as [{"key": "anna", "version": 7, "value": {…}}]"#
-    guard let list = body.array, (1...eventsMaximum).contains(list.count) else {
-      throw .invalid("the body must be a list of 1 to \(eventsMaximum) events", hint: hint)
+    guard let list = body.object == nil ? body.array : [body], (1...eventsMaximum).contains(list.count) else {
+      throw .invalid("the body must be an event, or a list of 1 to \(eventsMaximum) events", hint: hint)
     }
     return try list.enumerated().map { index, item throws(TablesError) in
       func invalid(_ problem: String) -> TablesError { .invalid("event \(index) \(problem)", hint: hint) }
@@ -242,16 +253,23 @@ extension TablesError {
       switch refusal.code {
       case .invalid: 400
       case .unauthenticated: 401
+      case .forbidden: 403
       case .wrongVersion: 409
       case .erased: 410
       case .tooLarge: 413
       case .rejected, .keyReused: 422
-      case .busy: 429
+      case .busy, .overBudget: 429
+      case .full: 507
       case .stopped, .unavailable: 503
       }
-    self.init(
-      status, refusal.code.rawValue, refusal.message,
-      hint: status.code == 503 ? "send the request again later, with the same Idempotency-Key" : nil)
+    let hint: String? =
+      switch refusal.code {
+      case .busy, .stopped, .unavailable: "send the request again later, with the same Idempotency-Key"
+      case .overBudget: "nothing was appended; the budget refills evenly within a day"
+      case .full: "nothing was appended; `varve status` shows an operator what to do"
+      default: nil
+      }
+    self.init(status, refusal.code.rawValue, refusal.message, hint: hint)
     if let event = refusal.event { details.append(.init(key: "event", value: .integer(event))) }
     if let version = refusal.version { details.append(.init(key: "version", value: .integer(version))) }
     if let name = refusal.constraint { details.append(.init(key: "constraint", value: .string(name))) }

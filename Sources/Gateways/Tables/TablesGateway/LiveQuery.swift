@@ -1,4 +1,6 @@
 import Core
+import Database
+import EventFields
 import EventLog
 import HTTP
 import HTTPServer
@@ -7,14 +9,19 @@ import Observability
 import Publishing
 import Runtime
 
-/// A declared query that runs again when its tables change, for the streams of one caller with equal arguments.
+/// A declared query that runs again when a commit can have changed its result, for all streams that give it equal values.
 ///
 /// `@unchecked Sendable`: it and its subscribers are confined to one event loop.
 final class LiveQuery: Feed, @unchecked Sendable {
   /// Bytes are compared, because the stores distinguish strings that Swift considers equal.
   struct Key: Hashable, Sendable {
-    let caller: [UInt8]?
+    /// The values that the query takes from the token, each after its field.
+    let caller: Set<[UInt8]>
     let request: [[UInt8]]
+
+    static func caller(_ values: [Signature.Field: SQLValue]) -> Set<[UInt8]> {
+      Set(values.map { Array("\($0)\n".utf8) + $1.identifyingBytes })
+    }
   }
 
   fileprivate struct Output {
@@ -24,6 +31,7 @@ final class LiveQuery: Feed, @unchecked Sendable {
     /// The part of `event` before the position.
     let rows: ByteBuffer
     let memory: MemoryBudget.Reservation
+    let watch: any ResultWatch
   }
 
   /// Within these limits, the pause after a run is four times as long as the run.
@@ -31,18 +39,21 @@ final class LiveQuery: Feed, @unchecked Sendable {
 
   fileprivate var subscribers: [ObjectIdentifier: StreamSession] = [:]
   fileprivate private(set) var output: Output?
-  /// The output is at least as new as this version, and as the beginning of this round.
-  fileprivate private(set) var checked: (version: TablesVersion, round: Int)?
+  /// The output is at least as new as the beginning of this round.
+  fileprivate private(set) var checkedRound = 0
   fileprivate private(set) var round = 0
   fileprivate var condition = TablesCondition.running
   fileprivate private(set) var failure: (any Error)?
+  private let key: Key
   private let projection: String
   private let request: RowsRequest
   private let source: StreamSource
   private let loop: EventLoop
 
-  fileprivate init(_ request: RowsRequest, of projection: String, _ source: StreamSource, on loop: EventLoop)
-  {
+  fileprivate init(
+    _ key: Key, _ request: RowsRequest, of projection: String, _ source: StreamSource, on loop: EventLoop
+  ) {
+    self.key = key
     self.request = request
     self.projection = projection
     self.source = source
@@ -51,7 +62,11 @@ final class LiveQuery: Feed, @unchecked Sendable {
 
   func run() async {
     do {
-      while let session = subscribers.values.first(where: { !$0.isRevoked }) {
+      // One user who has used up their share must not hold up the other subscribers.
+      var avoided: String?
+      while let session = subscribers.values.first(where: { !$0.isRevoked && $0.client.account != avoided })
+        ?? subscribers.values.first(where: { !$0.isRevoked })
+      {
         do {
           try await runRound(as: session.client)
         } catch  where session.isRevoked {
@@ -59,6 +74,7 @@ final class LiveQuery: Feed, @unchecked Sendable {
           continue
         } catch  where ["too_early", "too_many_requests", "stopped"].contains(TablesError(error).code) {
           condition = TablesError(error).code == "stopped" ? .stopped : .behind
+          avoided = session.client.account
           try await source.confirm()
           try await loop.sleep(for: StreamSession.checkInterval)
         }
@@ -74,28 +90,27 @@ final class LiveQuery: Feed, @unchecked Sendable {
     for session in subscribers.values { session.wakeup.wake() }
   }
 
-  /// Runs the query if the tables have changed, and then waits for their next change.
+  /// Runs the query if its result can have changed, and then waits for the next such change.
   private func runRound(as client: TablesClient) async throws {
     round += 1
     let tables = try source.service.projection(projection, for: client)
     let (reached, result) = try await RequestBarrier.scope {
       () async throws -> (ReachedVersion, (Output, Duration)?) in
       let reached = try await source.service.version(of: tables, for: request)
-      let result = reached.version == checked?.version ? nil : try await query(as: client)
+      let isOutdated = output?.watch.isOutdated(at: reached.version) ?? true
+      let result = isOutdated ? try await query(as: client) : nil
       return (reached, result)
     }
-    let version = reached.version
     // This applies the revocations that precede the rows.
     try await source.confirm()
-    checked = (version, round)
+    checkedRound = round
     condition = tables.condition(at: reached)
-    if let result {
-      output = result.0
+    if let (new, time) = result {
+      output = new
       wakeSubscribers()
+      try await loop.sleep(for: min(max(time * 4, Self.pauses.lowerBound), Self.pauses.upperBound))
     }
-    try await loop.sleep(
-      for: min(max((result?.1 ?? .zero) * 4, Self.pauses.lowerBound), Self.pauses.upperBound))
-    await tables.waitForChange(from: version, timeout: StreamSession.checkInterval)
+    await output?.watch.waitForChange(timeout: StreamSession.checkInterval)
   }
 
   /// Returns the result, and the time that it has taken.
@@ -106,14 +121,16 @@ final class LiveQuery: Feed, @unchecked Sendable {
     let began = loop.time.monotonic
     guard
       let page = try await source.service.rows(
-        request, of: projection, for: client, unless: { _, _ in false }),
-      let end = page.endOfAllRows
+        request, of: projection, for: client, isWatched: true, unless: { _, _ in false }),
+      let end = page.endOfAllRows, let watch = page.watch
     else {
       throw TablesError(
         422, "too_large",
         "the result does not fit in one page of \(RowsRequest.pageRowsMaximum) rows and 16 MiB",
         hint: "give the query a limit, or follow a table")
     }
+    // After a revision, the rows may depend on something in which the subscribers differ.
+    guard Key.caller(page.callerValues) == key.caller else { throw TablesError.schemaIsChanging(projection) }
     let head = "event: rows\ndata: "
     let tail = "],\"position\":\(JSONValue(page.positions).text())}\n\n"
     var event = ByteBuffer(capacity: head.utf8.count + end + tail.utf8.count)
@@ -124,9 +141,8 @@ final class LiveQuery: Feed, @unchecked Sendable {
     guard memory.tryResize(to: event.count) else { throw TablesError.outOfMemory }
     let rows = event.slice(from: 0, count: head.utf8.count + end)
     let serial = (output?.serial ?? 0) + (rows == output?.rows ? 0 : 1)
-    return (
-      Output(serial: serial, event: event, rows: rows, memory: memory), loop.time.monotonic.since(began)
-    )
+    let new = Output(serial: serial, event: event, rows: rows, memory: memory, watch: watch)
+    return (new, loop.time.monotonic.since(began))
   }
 }
 
@@ -142,7 +158,7 @@ final class QueryStream: ClientStream, @unchecked Sendable {
   /// The tables at the time of the request. The first result must not be older, although the query may be pausing.
   private let initial: (version: TablesVersion, condition: TablesCondition)?
   private lazy var query = source.queries.feed(key, on: session.loop) {
-    LiveQuery(request, of: projection, source, on: session.loop)
+    LiveQuery(key, request, of: projection, source, on: session.loop)
   }
   private var joinedRound = 0
   private var sentSerial = 0
@@ -159,6 +175,7 @@ final class QueryStream: ClientStream, @unchecked Sendable {
         "\(Quoting.quoted(option.name)) does not apply to the stream of a query",
         hint: "it takes _after, _wait, _integers and _token")
     }
+    session = try StreamSession(client, source, on: loop)
     // This checks the right and the arguments, and waits for `_after`, without running the query.
     var found: (version: TablesVersion, condition: TablesCondition)?
     _ = try await source.service.rows(RowsRequest(.query(name), parameters), of: projection, for: client) {
@@ -169,10 +186,10 @@ final class QueryStream: ClientStream, @unchecked Sendable {
     self.projection = projection
     self.name = name
     initial = found
-    session = try StreamSession(client, source, on: loop)
     request = try RowsRequest(.query(name), shared + [("_limit", "\(RowsRequest.pageRowsMaximum)")])
+    let visible = VisibleProjection(try source.service.projection(projection, for: client), to: client)
     key = LiveQuery.Key(
-      caller: client.name.map { Array($0.utf8) },
+      caller: LiveQuery.Key.caller(try visible.callerValues(for: visible.query(name))),
       request: ([projection, name] + shared.flatMap { [$0.name, $0.value] }).map { Array($0.utf8) })
   }
 
@@ -181,8 +198,9 @@ final class QueryStream: ClientStream, @unchecked Sendable {
   var hasEvents: Bool {
     get throws {
       if let failure = query.failure { throw failure }
-      guard let checked = query.checked, query.output?.serial != sentSerial else { return false }
-      return sentSerial > 0 || checked.version == initial?.version || checked.round > joinedRound
+      guard let output = query.output, output.serial != sentSerial else { return false }
+      return sentSerial > 0 || query.checkedRound > joinedRound
+        || initial.map { !output.watch.isOutdated(at: $0.version) } == true
     }
   }
 

@@ -23,7 +23,7 @@ extension VisibleProjection {
       ]
     }
     let queries = queries.map { query -> JSONValue in
-      let parameters = query.signature.fields.map { field -> JSONValue in
+      let parameters = query.signature.arguments.map { field -> JSONValue in
         [
           "name": .string(field.path.description), "type": .string(field.type.description),
           "required": .bool(field.isRequired),
@@ -63,7 +63,7 @@ extension VisibleProjection {
     }
     for query in queries {
       let id = PercentEncoding.encode(query.name)
-      let operation = query.signature.fields.reduce(
+      let operation = query.signature.arguments.reduce(
         Operation("query_\(id)", summary: "Run the query \(query.name).")
       ) {
         $0.parameter($1.path.description, in: .query, .argument($1.type), isRequired: $1.isRequired)

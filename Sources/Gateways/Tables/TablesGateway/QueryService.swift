@@ -38,6 +38,9 @@ public final class QueryService: Sendable {
     let memory: MemoryBudget.Reservation?
     /// The index in `bytes` at which the rows end, if they are all rows of a query.
     var endOfAllRows: Int?
+    /// Only the rows for a live query have a watch.
+    var watch: (any ResultWatch)?
+    var callerValues: [Signature.Field: SQLValue] = [:]
   }
 
   private struct Plan: Sendable {
@@ -47,6 +50,7 @@ public final class QueryService: Sendable {
     let paging: Paging
     /// True for a lookup by the key of a table. The key of a view may have no index.
     var isBrief = false
+    var callerValues: [Signature.Field: SQLValue] = [:]
   }
 
   private struct StatementKey: Hashable {
@@ -156,7 +160,7 @@ public final class QueryService: Sendable {
 
   /// Returns nil without running a query if the client has the result for the version of the tables.
   func rows(
-    _ request: RowsRequest, of name: String, for client: TablesClient,
+    _ request: RowsRequest, of name: String, for client: TablesClient, isWatched: Bool = false,
     unless isKnown: (TablesVersion, TablesCondition) -> Bool
   )
     async throws -> Rows?
@@ -187,6 +191,7 @@ public final class QueryService: Sendable {
       let turn =
         plan.isBrief ? [] : try await turns.enter(name, account: client.account, isExport: request.isExport)
       defer { turns.leave(turn) }
+      let watch = isWatched ? tables.watch(plan.statement, with: plan.values, from: version) : nil
       let outcome = try await read(tables, moment, isBrief: plan.isBrief) {
         reader, found in
         // The plan and the rights were checked for one schema.
@@ -199,7 +204,10 @@ public final class QueryService: Sendable {
         }
         throw TablesError.tooSlow(limit, scanning: try scans.get())
       }
-      if let rows = try outcome.get() { return rows }
+      guard var rows = try outcome.get() else { continue }
+      rows.watch = watch
+      rows.callerValues = plan.callerValues
+      return rows
     }
     throw TablesError.schemaIsChanging(name)
   }
@@ -383,6 +391,7 @@ public final class QueryService: Sendable {
   {
     let statement: CheckedStatement
     var values: [String: SQLValue] = [:]
+    var callerValues: [Signature.Field: SQLValue] = [:]
     switch request.source {
     case .table(let table), .row(let table, _):
       return try await plan(request, from: projection.relation(table), in: projection.name, build: build)
@@ -392,8 +401,9 @@ public final class QueryService: Sendable {
         throw TablesError.invalid("a parameter of a query can be given only once")
       }
       statement = query.statement
+      callerValues = try projection.callerValues(for: query)
       values = try query.signature.values(of: arguments)
-      values["_caller"] = projection.client.name.map { .text($0) }
+      for (field, value) in callerValues { values[field.name] = value }
     case .sql(let text, let arguments):
       try projection.requireRight(to: request)
       let parameters = arguments.members.map(Self.parameter)
@@ -409,7 +419,7 @@ public final class QueryService: Sendable {
     return Plan(
       statement: statement, values: statement.parameters.map { values[$0.name] ?? .null },
       columns: statement.columns,
-      paging: try Paging(countedFrom: request.cursor))
+      paging: try Paging(countedFrom: request.cursor), callerValues: callerValues)
   }
 
   private func plan(_ request: RowsRequest, from relation: Relation, in projection: String, build: String)

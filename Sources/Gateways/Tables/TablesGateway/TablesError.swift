@@ -5,6 +5,7 @@ public import HTTP
 import HTTPServer
 import JSON
 import Projections
+import Publishing
 
 /// A request for tables that has failed, as its client sees it.
 public struct TablesError: Error, Sendable {
@@ -88,7 +89,9 @@ public struct TablesError: Error, Sendable {
   }
 
   /// True if the same request may succeed later.
-  public var isTemporary: Bool { [202, 429, 503].contains(status.code) }
+  public var isTemporary: Bool {
+    [202, 429, 503].contains(status.code) && code != AppendRequest.Refusal.Code.overBudget.rawValue
+  }
 
   var json: JSONValue {
     let error: JSONValue = [

@@ -1,4 +1,4 @@
-import Core
+public import Core
 public import Disk
 public import EventLog
 public import HTTP
@@ -11,8 +11,9 @@ import Runtime
 
 /// The HTTP port of the tables: docs/reference/protocols/tables-http.md.
 public final class TablesHandler: HTTPHandler {
-  /// Returns the rights of a token, or of a client without one; nil if the token is unknown.
-  public typealias Authenticator = @Sendable (_ token: String?) async throws -> LogAccess.Rights?
+  /// Returns the rights and the verified claims of a token, or the rights of a client without one; nil if the token is unknown.
+  public typealias Authenticator =
+    @Sendable (_ token: String?) async throws -> (rights: LogAccess.Rights, claims: ByteBuffer?)?
   public typealias Appender = @Sendable (AppendRequest) async -> AppendRequest.Outcome
 
   private static let bodyBytesMaximum = 64 << 10
@@ -27,6 +28,7 @@ public final class TablesHandler: HTTPHandler {
   private let authenticate: Authenticator
   private let routes: [TablesPath.Route: HTTPRoute]
   private let streams: Gauge
+  private let requestsOfUsers = UserPlaces(16, of: "requests")
   private let logger: Logger
   /// Clients repeat requests that fail, and must not fill the node's log with them.
   private let warnings = LockedValue(TokenBucket(RateLimit(burst: 10, perSecond: 1)))
@@ -85,11 +87,15 @@ public final class TablesHandler: HTTPHandler {
     exchange.identify(user: client.name)
 
     if client.name == nil, exchange.clientAddress?.isLoopback == true { try exchange.requireKnownHost() }
+    var place = try requestsOfUsers.take(for: client)
+    defer { withExtendedLifetime(place) {} }
 
     let source: RowsRequest.Source
     switch path.route {
     case .projections, .projection, .openAPI: return try await describe(path, to: client, &exchange)
     case .changes:
+      // Streams have places of their own.
+      place = nil
       // A stream must end when its client is revoked, or its node is cut off.
       return try await RequestBarrier.scope(passesOnce: false) {
         try await follow(path.projection, query, client, &exchange)
@@ -97,6 +103,7 @@ public final class TablesHandler: HTTPHandler {
     case .append: return try await events.append(to: path.projection, query, client, &exchange)
     case .history:
       return try await events.history(of: path.member, in: path.projection, query, client, &exchange)
+    case .library: return try await exchange.respond(ClientLibrary.response)
     case .page: return try await sendPage(of: path.projection, to: client, &exchange)
     case .table: source = .table(path.member)
     case .row: source = .row(table: path.member, key: path.key)
@@ -112,10 +119,16 @@ public final class TablesHandler: HTTPHandler {
     if let authorization, authorization.prefix(7).lowercased() != "bearer " {
       throw TablesError(401, "unauthenticated", "the field Authorization must be `Bearer TOKEN`")
     }
-    guard let rights = try await authenticate(authorization.map { String($0.dropFirst(7)) } ?? token) else {
-      throw TablesError(401, "unauthenticated", "the token is not known")
+    guard
+      let (rights, claims) = try await authenticate(authorization.map { String($0.dropFirst(7)) } ?? token)
+    else {
+      throw TablesError(
+        401, "unauthenticated", "the token is not known, or has expired",
+        hint: "if the token is from an identity provider, the node's log has the cause")
     }
-    return TablesClient(rights, name: rights.name)
+    var client = TablesClient(rights, name: rights.name)
+    client.claims = claims
+    return client
   }
 
   private func allowOrigin(_ exchange: inout Exchange) {
@@ -284,6 +297,8 @@ public final class TablesHandler: HTTPHandler {
       covered.append(part)
       covered.append(" ")
     }
+    // The rows may depend on the claims.
+    if let claims = client.claims { covered.append(claims) }
     let sum = version.positions.reduce(0) { $0 &+ $1.next.value }
     return EntityTag(String(CRC32C.checksum(of: covered.readable), radix: 36) + "-" + String(sum, radix: 36))
   }
@@ -337,6 +352,7 @@ public final class TablesHandler: HTTPHandler {
 public struct TablesPath: Sendable {
   enum Route: String, CaseIterable {
     case projections = "GET /projections"
+    case library = "GET /projections/varve.js"
     case projection = "GET /projections/{projection}"
     case openAPI = "GET /projections/{projection}/openapi.json"
     case table = "GET /projections/{projection}/tables/{table}"
@@ -354,6 +370,11 @@ public struct TablesPath: Sendable {
   /// The table, the query, or the key of events.
   let member: String
   public let key: [String]
+
+  /// True for the page of a projection. Other sites may link to it, and an identity provider sends its users back to it.
+  public static func isPage(_ path: String) -> Bool {
+    Array(path.utf8).withUnsafeBytes { (try? TablesPath($0))?.route == .page }
+  }
 
   public init(_ path: UnsafeRawBufferPointer) throws(TablesError) {
     func decode(_ part: Slice<UnsafeRawBufferPointer>) throws(TablesError) -> String {
@@ -390,6 +411,7 @@ public struct TablesPath: Sendable {
     case ("projections", "index.html", 3): route = .page
     case ("projections", "sql", 3): route = .sql
     case ("projections", "openapi.json", 3): route = .openAPI
+    case ("projections", "", 2) where projection == "varve.js": route = .library
     case ("projections", "", ...3), ("", "", 1): route = projection.isEmpty ? .projections : .projection
     default:
       throw TablesError(

@@ -1,4 +1,6 @@
+import Core
 import Database
+import EventFields
 public import EventLog
 import HTTP
 import Projections
@@ -8,23 +10,30 @@ import Publishing
 public struct TablesClient: Sendable {
   /// Nil for the owner of the data directory, who may read everything.
   let rights: LogAccess.Rights?
-  /// The value of `:_caller`; nil for a client without a token.
+  /// Nil for a client without a token.
   let name: String?
+  /// The name under which it has a share of each limit. It is ASCII, because Swift takes some different subjects for equal strings.
+  let account: String?
+  /// The verified claims of a provider's token.
+  var claims: ByteBuffer?
 
   public init(_ rights: LogAccess.Rights?, name: String?) {
     self.rights = rights
     self.name = name
+    self.account = rights?.account.map { PercentEncoding.encode($0) }
   }
 
-  /// The name under which it has a share of each limit.
-  var account: String? { rights?.account }
+  /// The client as the rules and queries of a projection know it; nil without a token.
+  func identity(in projection: String) -> CallerIdentity? {
+    (rights?.name(in: projection) ?? name).map { CallerIdentity($0, claims: claims) }
+  }
 
   func denial(of right: ProjectionRight, on subject: String) -> TablesError {
-    denial(
-      lacking: "\(right.rawValue) on \(subject)",
-      hint:
-        "`--projection \(subject)=\(right.rawValue)` grants the right in `varve access add` or `varve access change`"
-    )
+    let hint =
+      name == nil
+      ? "send a token, or list `\(subject): \(right.rawValue)` in access.anonymous_projections"
+      : "`--projection \(subject)=\(right.rawValue)` grants the right to one principal in `varve access add` or `varve access change`"
+    return denial(lacking: "\(right.rawValue) on \(subject)", hint: hint)
   }
 
   /// A moment is computed from the events that the client chooses, so it can have rows that the tables never had: a post without the
@@ -102,18 +111,36 @@ struct VisibleProjection: Sendable {
     guard let query = schema.queries.first(where: { $0.name == name }) else {
       throw .unknown("query", name, among: queries.map(\.name))
     }
-    guard query.statement.parameters.contains(where: { $0.name == "_caller" }) else { return query }
-    if client.name == nil {
-      throw TablesError(
-        401, "unauthenticated", "the query \(name) depends on its caller, so it needs a token")
-    }
-    // The manager of any topic can add a principal of any name, which inherits the rights of anonymous clients.
-    if client.rights?.allows(.queries, onProjection: self.name, member: name, from: topics, inheriting: false)
-      == false
-    {
-      throw client.denial(of: .queries, on: "\(self.name).\(name)")
-    }
     return query
+  }
+
+  /// The values that a query takes from the client's token, by their fields.
+  func callerValues(for query: PublishedSchema.Query) throws -> [Signature.Field: SQLValue] {
+    let fields = query.callerFields
+    if fields.isEmpty { return [:] }
+    // The manager of any topic can add a principal of any name, which inherits the rights of anonymous clients.
+    let isVouched =
+      client.rights?.allows(.queries, onProjection: name, member: query.name, from: topics, inheriting: false)
+      ?? true
+    let caller = isVouched ? client.identity(in: name) : nil
+    var values: [Signature.Field: SQLValue] = [:]
+    for field in fields {
+      let value = try caller?.value(of: field) ?? field.defaultValue
+      if value == nil && field.isRequired { throw denial(lacking: field, for: query, isVouched: isVouched) }
+      values[field] = value ?? .null
+    }
+    return values
+  }
+
+  private func denial(lacking field: Signature.Field, for query: PublishedSchema.Query, isVouched: Bool)
+    -> TablesError
+  {
+    if client.name == nil {
+      return TablesError(
+        401, "unauthenticated", "the query \(query.name) depends on its caller, so it needs a token")
+    }
+    guard isVouched else { return client.denial(of: .queries, on: "\(name).\(query.name)") }
+    return TablesError(403, "forbidden", "the query \(query.name) needs \(field.path), which the token lacks")
   }
 
   /// Refuses a request before it waits or builds anything.

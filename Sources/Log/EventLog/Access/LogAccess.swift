@@ -84,10 +84,23 @@ public struct LogAccess: Sendable {
     return principals.clients.first { Self.isAmong(names, $0.principal.certificate) }.map(rights(of:))
   }
 
-  /// The rights of a user of an identity provider; nil if no principal has this subject.
+  /// The rights of a user of an identity provider; nil if the user has no principal of their own.
   public func rights(ofSubject subject: String) -> Rights? {
-    principals.clients.first { Self.isAmong([subject], $0.principal.subject) }.map(rights(of:))
+    principals.client(withSubject: subject).map(rights(of:))
   }
+
+  /// The rights of a user of an identity provider on the port of the tables, which also admits all users of a provider.
+  public func rightsOnTables(ofSubject subject: String) -> Rights? {
+    let own = principals.client(withSubject: subject)
+    let groups = principals.groups(ofSubject: subject)
+    // The subject becomes a value in events and rows.
+    guard subject.utf8.count <= Self.subjectBytesMaximum, subject.utf8.allSatisfy({ $0 >= 0x20 }),
+      let group = groups.first
+    else { return own.map(rights(of:)) }
+    return Rights(own ?? group, as: Rights.Member(subject: subject, groups: groups), in: self)
+  }
+
+  private static let subjectBytesMaximum = 1000
 
   /// Compares names byte by byte, as their issuers do. Swift's string comparison would treat the Kelvin sign
   /// as equal to the letter K.

@@ -60,7 +60,7 @@ public struct Principal: Equatable, Sendable {
   /// The name that identifies the client's certificate: its subject, one of its host names or one of its
   /// URIs.
   public var certificate: String?
-  /// The user of an identity provider, as `ISSUER#SUB`.
+  /// The user of an identity provider, as `ISSUER#SUB`, or `ISSUER#*` for all its users.
   public var subject: String?
   /// The digest of the principal's token, which is enough to recognize a token that a client sends.
   public var digest: Digest<SHA256>?
@@ -88,6 +88,24 @@ public struct Principal: Equatable, Sendable {
     return reader
   }
 
+  /// True if the principal stands for all users of an identity provider.
+  public var isEveryUser: Bool { subject.map { $0 == Self.everyUser(like: $0) } ?? false }
+
+  /// The subject that stands for all users of the provider of one subject.
+  static func everyUser(like subject: String) -> String {
+    String(decoding: subject.utf8.prefix { $0 != UInt8(ascii: "#") }, as: UTF8.self) + "#*"
+  }
+
+  /// The reason why the principal cannot stand for all users of a provider; nil if it can, or if it does not.
+  public var excessForEveryUser: String? {
+    let isLimited =
+      permission == .none && files == nil && certificate == nil
+      && projections.rights.allSatisfy { $0.key != "*" && ($0.value == .append || $0.value == .queries) }
+    return isLimited || !isEveryUser
+      ? nil
+      : "all users of a provider can have only the rights append and queries, on projections that you name"
+  }
+
   public static func digest(ofToken token: String) -> Digest<SHA256> { SHA256.hash(ByteBuffer(token)) }
 }
 
@@ -113,6 +131,10 @@ public final class PrincipalTable: Sendable {
     var clients: [Entry] = []
     var clientsByName: [String: Entry] = [:]
     var clientsByDigest: [Digest<SHA256>: Entry] = [:]
+    /// Subjects are compared byte by byte, as their issuers do.
+    var clientsBySubject: [[UInt8]: Entry] = [:]
+    /// The principals that stand for all users of a provider, by their subject.
+    var groups: [[UInt8]: [Entry]] = [:]
     var fileUsers: [String: Entry] = [:]
 
     init(_ sources: [Principal.Source: [Entry]]) {
@@ -125,6 +147,12 @@ public final class PrincipalTable: Sendable {
         clients.append(entry)
         clientsByName[principal.name] = entry
         if let digest = principal.digest { clientsByDigest[digest] = entry }
+        guard let subject = principal.subject.map({ Array($0.utf8) }) else { continue }
+        if !principal.isEveryUser {
+          clientsBySubject[subject] = clientsBySubject[subject] ?? entry
+        } else if principal.excessForEveryUser == nil {
+          groups[subject, default: []].append(entry)
+        }
       }
     }
   }
@@ -208,6 +236,14 @@ public final class PrincipalTable: Sendable {
   var hasClients: Bool { clientCount.load(ordering: .relaxed) > 0 }
 
   func client(named name: String) -> Entry? { index.withLock { $0.clientsByName[name] } }
+
+  func client(withSubject subject: String) -> Entry? {
+    index.withLock { $0.clientsBySubject[Array(subject.utf8)] }
+  }
+
+  func groups(ofSubject subject: String) -> [Entry] {
+    index.withLock { $0.groups[Array(Principal.everyUser(like: subject).utf8)] } ?? []
+  }
 
   /// Looks up a client by its token. The duration of the lookup depends only on the digest, so it reveals
   /// nothing about a token.

@@ -38,12 +38,21 @@ public struct ProjectionGrants: Equatable, Sendable {
   /// - Parameter member: a table or a query; nil for all tables and queries.
   public func allow(_ needed: ProjectionRight, on projection: String, member: String? = nil) -> Bool {
     if isEmpty { return false }
-    if let right = rights[projection], right.includes(needed) { return true }
-    if let right = rights["*"], right.includes(needed) { return true }
+    // A right to append opens all queries, unless the grants name single queries.
+    let opensAll =
+      needed != .queries || !rights.contains { $0.value == .queries && $0.key.hasPrefix("\(projection).") }
+    for case let right? in [rights[projection], rights["*"]] where right.includes(needed) {
+      if opensAll || right != .append { return true }
+    }
     guard let member, let right = rights["\(projection).\(member)"] else { return false }
     // A query may have the name of a table and still read other tables, so a right on the table must not
     // grant the query.
     return needed == .queries ? right == .queries : right.includes(needed)
+  }
+
+  /// True if a grant names the projection, or one of its tables or queries.
+  func names(_ projection: String) -> Bool {
+    rights.keys.contains { Self.parts(of: $0).projection == projection }
   }
 
   /// Splits a key of `rights`.

@@ -118,22 +118,49 @@ public enum ProducerDenial: Hashable, Sendable, CustomStringConvertible {
 extension LogAccess {
   /// The authorizer of one client. It allows what the client's principal may do, and what anonymous clients may do.
   public struct Rights: Sendable {
+    /// A user of a provider, with the principals that stand for all users of that provider. The user has the rights of all.
+    struct Member {
+      let subject: String
+      let groups: [PrincipalTable.Entry]
+
+      func isAdmitted(to projection: String) -> Bool {
+        groups.contains { $0.principal.projections.names(projection) }
+      }
+    }
+
     private let access: LogAccess
     private let anonymous: Principal
     private let entry: PrincipalTable.Entry?
+    private let member: Member?
     private var hasExpired: (@Sendable () -> Bool)?
 
-    init(_ entry: PrincipalTable.Entry?, in access: LogAccess) {
+    init(_ entry: PrincipalTable.Entry?, as member: Member? = nil, in access: LogAccess) {
       self.access = access
       self.entry = entry
+      self.member = member
       var anonymous = Principal(access.anonymous, name: "")
       anonymous.topics = access.anonymousTopics
       anonymous.projections = access.anonymousProjections
       self.anonymous = anonymous
     }
 
-    /// The name of the principal; nil for anonymous clients.
-    public var name: String? { entry?.principal.name }
+    /// The name of the principal, or the subject of a user who has no principal of their own; nil for anonymous clients.
+    public var name: String? { entry === member?.groups.first ? member?.subject : principal?.name }
+
+    /// The name by which the rules of a projection know the client.
+    ///
+    /// If the projection admits all users of the client's provider, the name is the subject, so that a user stays the same person
+    /// when they get further rights. Only a principal with its own grant to append there is known by its own name.
+    public func name(in projection: String) -> String? { isUser(of: projection) ? member?.subject : name }
+
+    /// True if the projection admits all users of the client's provider, and the client has no grant of its own to append there.
+    public func isUser(of projection: String) -> Bool {
+      guard member?.isAdmitted(to: projection) == true, let principal else { return false }
+      return principal.isEveryUser || !principal.projections.allow(.append, on: projection)
+    }
+
+    /// True if a change in the log can change these rights.
+    public var dependsOnLog: Bool { hasEntry { $0.principal.source == .log } }
 
     /// The client's principal; nil for anonymous clients.
     public var principal: Principal? { entry?.principal }
@@ -141,7 +168,13 @@ extension LogAccess {
     public var onlyObserves: Bool { entry?.principal.permission ?? anonymous.permission == .observe }
 
     /// True once the principal has been revoked, or the client's token has expired. All requests are then denied, and connections and streams should end.
-    public var isRevoked: Bool { entry?.isRevoked == true || hasExpired?() == true }
+    public var isRevoked: Bool {
+      hasEntry(where: \.isRevoked) || hasExpired?() == true
+    }
+
+    private func hasEntry(where condition: (PrincipalTable.Entry) -> Bool) -> Bool {
+      entry.map(condition) == true || member?.groups.contains(where: condition) == true
+    }
 
     /// Returns a copy of these rights that counts as revoked once `hasExpired` returns true.
     public func until(_ hasExpired: @escaping @Sendable () -> Bool) -> Rights {
@@ -194,7 +227,8 @@ extension LogAccess {
             && (right != .append
               || topics.allSatisfy { refusal(.append, .topic($0.text), principal) { [] } == nil })
       }
-      return !isRevoked && (entry.map { allows($0.principal) } == true || inheriting && allows(anonymous))
+      let isAllowed = hasEntry { allows($0.principal) }
+      return !isRevoked && (isAllowed || inheriting && allows(anonymous))
     }
 
     /// The client's name, if the rules of a projection may trust it. The manager of a single topic can add a
@@ -204,8 +238,9 @@ extension LogAccess {
       guard let principal else { return nil }
       let isVouched =
         principal.projections.allow(.append, on: projection)
+        || member?.isAdmitted(to: projection) == true
         || principal.permission >= .append && principal.hasAllTopics
-      return isVouched ? principal.name : nil
+      return isVouched ? name(in: projection) : nil
     }
 
     /// Makes the client the owner of a group, a transactional ID or a position that it begins to use, unless

@@ -24,7 +24,7 @@ extension EventLog {
 
 extension Partition {
   /// The error for new records while space is short, or the topic's quota is used up.
-  func shortage(isCopy: Bool = false) -> LogError? {
+  package func shortage(isCopy: Bool = false) -> LogError? {
     func refusal(_ number: ErrorNumber) -> LogError {
       .stopped(id, cause: .failed(.write, path: directory.path, offset: nil, length: nil, number))
     }

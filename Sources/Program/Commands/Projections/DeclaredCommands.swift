@@ -102,10 +102,39 @@ extension RowChanges {
     }
     if let rejections { lines.append("\(projection): \(rejections)") }
     if lines.isEmpty { lines.append("no row of \(projection) would change") }
-    if needsConsent {
+    lines += dueRows.map { "\(projection): \($0), so this needs --accept-changes" }
+    if needsConsent && due.isEmpty {
       lines.append("the guard of \(projection) has acknowledged these rows, so this needs --accept-changes")
     }
     for line in lines { try console.print(TerminalText.sanitized(line)) }
+  }
+}
+
+struct ProjectionResumeCommand: DataCommand {
+  static let about = CommandDescription(
+    "resume", "Allow the calls of a declared projection, which wait after a restore.",
+    purpose: """
+      A restore can bring back rows whose calls were already made, or were cancelled later. Check the rows of each @call \
+      before you run this command.
+      """,
+    examples: [
+      CommandExample("varve projections resume shop", "Let the projection shop call its targets again.")
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = NodeOptions()
+  var name = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.argument("NAME", \.name, .projection, "Name of the projection.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let result = try await options.call(
+      DeclaredOperations.resume, ProjectionAPI.Name(projection: name), console)
+    try console.print(
+      result.resumed ? "the calls of \(name) are resumed" : "the calls of \(name) have not been waiting")
   }
 }
 

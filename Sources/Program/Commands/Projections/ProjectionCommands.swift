@@ -19,7 +19,7 @@ enum ProjectionCommands {
       .command(ProjectionListCommand.self), .command(ProjectionShowCommand.self),
       .command(ProjectionSkipCommand.self),
       .command(ProjectionDropCommand.self), .command(ProjectionApplyCommand.self),
-      .command(ProjectionRejectsCommand.self),
+      .command(ProjectionRejectsCommand.self), .command(ProjectionResumeCommand.self),
     ])
 }
 
@@ -96,6 +96,11 @@ struct ProjectionListCommand: DataCommand {
   private static func notes(_ details: DeclaredAPI.Details) -> [String] {
     var notes = details.warnings
     if details.rejected > 0 { notes.append("\(details.rejected.counted("event")) rejected") }
+    if !details.refused.isEmpty {
+      let causes = details.refused.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.prefix(10)
+      notes.append(
+        "refused since the start: " + causes.map { "\($0.key) \($0.value)" }.joined(separator: ", "))
+    }
     let types = details.unhandled.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.prefix(10)
     if !types.isEmpty {
       notes.append(

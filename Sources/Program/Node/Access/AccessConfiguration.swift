@@ -31,7 +31,7 @@ package struct AccessConfiguration: ConfigurationSection {
       )
       section.map(
         "projections", \.projections, of: .choice, count: 0...ProjectionGrants.countMaximum,
-        "Rights on projections, as in `{orders: queries, files.files: tables}`; `*` stands for all. queries: call declared queries; tables: also read rows and their changes; sql: also run any select."
+        "Rights on projections, as in `{orders: queries, files.files: tables}`; `*` stands for all. queries: call declared queries; tables: also read rows and their changes; sql: also run any select; append: call declared queries, and append events."
       )
       section.list(
         "topics", \.topics, of: .string(bytes: 1...250), count: 0...1000,
@@ -54,7 +54,8 @@ package struct AccessConfiguration: ConfigurationSection {
         .string(bytes: 1...1000, accepted: ProviderUser.subjectForm) {
           ProviderUser.issuer(ofSubject: $0) != nil
         },
-        "User of one of access.issuers who has this permission.")
+        "User of one of access.issuers who has this permission. `ISSUER#*` admits all its users to the projections that this entry names."
+      )
     }
   }
 
@@ -113,6 +114,9 @@ package struct AccessConfiguration: ConfigurationSection {
       rule.projections = try Self.grants(grant.projections, key: "tokens.\(name.text).projections")
       rule.certificate = grant.certificate
       rule.subject = grant.subject
+      if let reason = rule.excessForEveryUser {
+        throw CommandFailure(.configuration, "access.tokens.\(name.text): \(reason)")
+      }
       principals.append(rule)
     }
     // Of principals with the same credential the weakest counts. The table takes the first for a certificate or subject, and the last for a token.

@@ -104,7 +104,15 @@ package struct AccessFeature: NodeFeature {
 
   private func openProviders(_ scope: FeatureScope) async throws -> IdentityProviders? {
     let issuers = configuration.access.issuers
-    guard scope.isServing, !issuers.isEmpty else { return nil }
+    guard scope.isServing else { return nil }
+    for (name, grant) in configuration.access.tokens {
+      guard let url = grant.subject.flatMap(ProviderUser.issuer(ofSubject:)) else { continue }
+      guard !issuers.contains(where: { $0.url == url }) else { continue }
+      scope.logger.warning(
+        "a subject admits nobody, because its issuer is not in access.issuers",
+        ["issuer": .string(url), "setting": .string("access.tokens.\(name.text).subject")])
+    }
+    guard !issuers.isEmpty else { return nil }
     for issuer in issuers where issuer.hasKeysInPlainText {
       scope.logger.warning(
         "the keys of an identity provider cross the network without TLS",

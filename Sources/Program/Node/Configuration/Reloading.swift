@@ -244,6 +244,11 @@ extension NodeConfiguration {
     secrets["sync.federation.token_secret"] = sync.federation.tokenSecret
     secrets["sync.blobs.secret_key"] = sync.blobs.secretKey
     for (name, bridge) in bridges { secrets["bridges.\(name.text).password"] = bridge.cluster.password }
+    for (name, target) in projections.targets {
+      for (key, secret) in [("url", target.url), ("secret", target.secret), ("token", target.token)] {
+        secrets["projections.targets.\(name.text).\(key)"] = secret
+      }
+    }
     return secrets
   }
 
@@ -270,6 +275,7 @@ extension NodeConfiguration {
 
   fileprivate func checkSecrets() throws {
     _ = try alerts.webhook.map(AlertsConfiguration.url)
+    for (name, target) in projections.targets { _ = try target.checked(as: name) }
     for (key, secret) in secretsInHeaders
     where secret.reveal().utf8.contains(where: { $0 < 0x20 || $0 > 0x7e }) {
       throw CommandFailure(.configuration, "\(key) must be printable ASCII")

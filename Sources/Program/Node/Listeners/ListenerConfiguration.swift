@@ -4,6 +4,7 @@ package import HTTP
 import HTTPServer
 import Observability
 package import Runtime
+import TablesGateway
 
 /// A port for clients. The section of its service has its addresses, and `listeners` and `tls` describe the rest.
 package enum ClientPort: String, CaseIterable, Sendable {
@@ -165,7 +166,7 @@ extension NodeConfiguration {
   }
 
   private func pageGuard(of port: ClientPort) -> PageGuard? {
-    var pages = PageGuard(allowsLinks: port == .admin || port == .webdav)
+    var pages = PageGuard { port == .admin || port == .webdav || port == .tables && TablesPath.isPage($0) }
     switch port {
     // These APIs exist for the apps of other sites, and a browser never adds their credentials by itself.
     case .sync, .bangumi: return nil

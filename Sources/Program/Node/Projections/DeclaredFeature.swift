@@ -54,6 +54,8 @@ package struct DeclaredFeature: NodeFeature {
     settings.limits.statementTimeout = configuration.statementTimeout
     settings.limits.sizeBytesMaximum = configuration.sizeBytesMaximum
     settings.stopsAtUnknownTypes = configuration.unknownTypes == .stop
+    settings.callerBytesPerDay = configuration.callerBytesPerDay
+    for (name, target) in configuration.targets { _ = try target.checked(as: name) }
     settings.compiledProjections = Set(try Features.projections.map(\.name))
     settings.reserved = node.reservedNames
     if configuration.store == .postgres {
@@ -67,6 +69,10 @@ package struct DeclaredFeature: NodeFeature {
     let engine = try await scope.need(ProjectionsFeature.self).engine
     try await scope.waitForLog()
     var settings = settings
+    settings.runsDueWork = scope.isServing
+    for (name, target) in configuration.targets {
+      settings.targets[name.text] = try Webhook(name, target, scope)
+    }
     settings.reportDivergence = { [divergences] name in
       _ = try await divergences.callLeader(name.text, isRepeatable: true)
     }
@@ -132,7 +138,7 @@ package struct DeclaredFeature: NodeFeature {
           missing.remove(projection.name.text)
         }
       }
-      if let warning = projection.warning { reasons.append("\(projection.name): \(warning)") }
+      reasons += projection.warnings.map { "\(projection.name): \($0)" }
     }
     reasons += running.erasures.obstacles.map { "an erasure is outstanding for \($0)" }
     reasons += running.catalogue.losses.values.sorted()

@@ -1,6 +1,7 @@
 import CommandLine
 package import Configuration
 package import Database
+import DeclaredProjections
 import Disk
 import NodeTables
 import Projections
@@ -21,6 +22,8 @@ package struct ProjectionsConfiguration: ConfigurationSection {
   var sizeBytesMaximum = WriteLimits().sizeBytesMaximum
   var unknownTypes = UnknownTypes.count
   var required: [String] = []
+  var callerBytesPerDay = DeclaredSettings().callerBytesPerDay
+  var targets: [EntryName: TargetConfiguration] = [:]
   package var descriptors: [String] = []
   package var http = TablesHTTPConfiguration()
   package var store = Store.sqlite
@@ -70,6 +73,13 @@ package struct ProjectionsConfiguration: ConfigurationSection {
       count: 0...100,
       "Views of built-in projections whose changes are published, each in the topic `changes.PROJECTION.VIEW` and as server-sent events."
     )
+    section.key(
+      "caller_budget", \.callerBytesPerDay, .bytes(1 << 10...1 << 42),
+      "Bytes of events that a caller may send to one projection in a day, unless the caller has the right append on the topic itself."
+    )
+    section.sections(
+      "targets", \.targets, by: .entryName, placeholder: "<name>", count: 0...100,
+      "Services that the `@call` of a declared projection can name.")
     section.section("postgres", \.postgres, "The PostgreSQL database for the projections' tables.")
     section.section(
       "http", \.http, "The HTTP port for reading and following tables. Without an address it is off.")

@@ -70,7 +70,7 @@ struct TablesHTTPFeature: NodeFeature {
     let handler = TablesHandler(
       service, log: log, origins: origins, pages: try await scope.need(SettingsFeature.self).folder.path,
       server: http.name, metrics: scope.metrics, logger: scope.logger,
-      append: try await scope.need(DeclaredFeature.self).append, authenticate: principals.confirmedRights,
+      append: try await scope.need(DeclaredFeature.self).append, authenticate: principals.rightsOnTables,
       confirm: principals.confirm)
     try await scope.listen(http, as: Self.listener, share: 0.3, handler: handler)
   }

@@ -88,6 +88,11 @@ package enum DeclaredAPI {
     package let events: Int
   }
 
+  package struct Resumed: Codable, Sendable {
+    /// False if the calls have not been waiting.
+    package let resumed: Bool
+  }
+
   /// The part of a status that only declared projections have. Its numbers are those of all partitions together.
   package struct Details: Codable, Sendable {
     package var building = false
@@ -96,13 +101,18 @@ package enum DeclaredAPI {
     package var unhandled: [String: Int64] = [:]
     package var sizeBytes: Int?
     package var warnings: [String] = []
+    package var guarded = false
+    /// The requests that the guard on this node has refused since the node's start, by constraint or code.
+    package var refused: [String: Int64] = [:]
+    /// The timers and calls, if this node runs them.
+    package var dueWork: [DueStatus] = []
     /// The mean speed of a running build, and the time that its lag takes at that speed.
     package var eventsPerSecond, secondsLeft: Int?
   }
 }
 
 package enum DeclaredOperations {
-  static let all: [AnyNodeOperation] = [apply, plan, drop, revisions, rejects, sendRejects]
+  static let all: [AnyNodeOperation] = [apply, plan, drop, resume, revisions, rejects, sendRejects]
 
   private static let exampleText = """
     -- @from orders
@@ -180,6 +190,16 @@ package enum DeclaredOperations {
     try await catalogue.drop(
       latest.name, deletesTables: request.tables, deletesTopics: request.topics, by: call.caller.name)
     return Nothing()
+  }
+
+  package static let resume = NodeOperation(
+    "projections resume", .post, "/projections/{projection}/resume", right: .manage,
+    "Allow the calls of a declared projection, which wait after a restore.",
+    example: ProjectionAPI.Name(projection: "shop")
+  ) { request, call in
+    let catalogue = try await call.declaredCatalogue(forChange: true)
+    let projection = try catalogue.projection(named: request.projection)
+    return DeclaredAPI.Resumed(resumed: try await catalogue.resumeCalls(of: projection, by: call.caller.name))
   }
 
   package static let revisions = NodeOperation(
@@ -275,14 +295,18 @@ package enum DeclaredOperations {
       let projection = running?.catalogue[latest.name]
       let notice = running?.catalogue.history.entries[latest.name]?.withdrawalNotice(
         at: call.node.loop.time.wall)
-      var warnings = [projection?.warning, notice, fileErrors.removeValue(forKey: latest.name.text)]
-        .compactMap { $0 }
+      var warnings =
+        (projection?.warnings ?? [])
+        + [notice, fileErrors.removeValue(forKey: latest.name.text)].compactMap { $0 }
       let statuses = if let projection { projection.statuses } else { [await stored.status(of: latest.name)] }
       for status in statuses {
         let details = DeclaredAPI.Details(
           building: status.isBuild, rejected: status.state?.rejected ?? 0,
           unhandled: status.state?.types.filter { $0.value > 0 } ?? [:],
-          sizeBytes: status.sizeBytes, warnings: exchange(&warnings, with: []))
+          sizeBytes: status.sizeBytes, warnings: exchange(&warnings, with: []),
+          guarded: (status.state?.revision ?? latest).guardedFrom != nil,
+          refused: status.isBuild ? [:] : projection?.refusals ?? [:],
+          dueWork: status.isBuild ? [] : projection?.dueStatuses ?? [])
         var line = ProjectionAPI.Status(projection: latest.name.text, declared: details)
         line.version = (status.state?.revision ?? latest).number
         line.programVersion = latest.number

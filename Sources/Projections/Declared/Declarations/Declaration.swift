@@ -51,6 +51,15 @@ public struct Declaration: Sendable {
     /// The events as the directive names them, for metrics and messages.
     public var label: String { selector.label }
 
+    /// The fields that the guard takes from the caller's token.
+    public var callerFields: [Signature.Field] { selector.callerFields(usedBy: guardSteps.map(\.statement)) }
+    /// The fields from the caller's token that a replay reads, and that the event therefore has to keep.
+    public var storedCallerFields: [Signature.Field] { replaySelector.callerFields(usedBy: statements) }
+
+    /// The word `on`, or `timer` or `call` for a check that such a directive implies.
+    public var directive: String { source.directive?.name ?? "" }
+    var isWritten: Bool { directive == "on" }
+
     public var decidedFields: [DecidedField] {
       guardSteps.flatMap { step -> [DecidedField] in
         if case .decision(let fields) = step.kind { fields } else { [] }
@@ -73,6 +82,7 @@ public struct Declaration: Sendable {
   static let handlersMaximum = 256
   static let handlerStatementsMaximum = 32
   static let queriesMaximum = 256
+  static let dueWorkMaximum = 32
 
   public let name: ProjectionName
   public let text: String
@@ -84,6 +94,8 @@ public struct Declaration: Sendable {
   public package(set) var schema = PublishedSchema([])
   /// In the order in which they run.
   public internal(set) var handlers: [Handler] = []
+  /// The timers and calls.
+  public internal(set) var dueWork: [DueWork] = []
   public internal(set) var ignoredTypes: Set<String> = []
   public internal(set) var errorPolicy = ErrorPolicy()
   public internal(set) var isOrderFree = false
@@ -119,6 +131,12 @@ public struct Declaration: Sendable {
     if views > 0 { parts.append(views.counted("view")) }
     parts.append(types.count.counted("event type"))
     if !schema.queries.isEmpty { parts.append(schema.queries.count.counted("query", "queries")) }
+    for (noun, count) in [
+      ("timer", dueWork.count { $0.target == nil }), ("call", dueWork.count { $0.target != nil }),
+    ]
+    where count > 0 {
+      parts.append(count.counted(noun))
+    }
     return parts.joined(separator: ", ")
   }
 

@@ -13,7 +13,7 @@ struct DeclarationParser {
   private typealias Statement = SourceFile.Statement
 
   private static let directives = [
-    "from", "on", "require", "decide", "ignore", "errors", "order", "query", "changes",
+    "from", "on", "require", "decide", "ignore", "errors", "order", "query", "changes", "timer", "call",
   ]
 
   private var declaration: Declaration
@@ -24,7 +24,7 @@ struct DeclarationParser {
   /// The tables and views whose definitions have errors.
   private var brokenRelations: Set<String> = []
   private var tableOffsets: [String: Int] = [:]
-  /// The fingerprints of the parts that do not decide which rows a log gives: views, queries, `@changes`, requirements and decisions.
+  /// The fingerprints of the parts that do not decide which rows a log gives: views, queries, `@changes`, timers, calls, requirements and decisions.
   private var partsWithoutRows: [String] = []
   private var decisions: [HandlerParser.Decision] = []
 
@@ -49,6 +49,9 @@ struct DeclarationParser {
     for (directive, _) in all("ignore", maximum: Declaration.handlersMaximum) {
       do { try parseIgnored(directive) } catch { errors.append(error) }
     }
+    let written = declaration.handlers
+    // An error in a handler would only cause further errors here.
+    if errors.isEmpty { parseDueWork() }
     for (directive, _) in all("changes", maximum: Declaration.tablesMaximum) {
       do { try parseChanges(directive) } catch { errors.append(error) }
     }
@@ -60,7 +63,10 @@ struct DeclarationParser {
     }
     guard errors.isEmpty else { throw DeclarationError(declaration.name.text, errors, in: declaration.text) }
     declaration.schema.inputs = declaration.inputs
-    declaration.schema.selectors = declaration.handlers.map(\.selector)
+    let dueTypes = Set(declaration.dueWork.map(\.type))
+    declaration.schema.selectors = written.map(\.selector).filter {
+      $0.types.isEmpty || !dueTypes.isSuperset(of: $0.types)
+    }
     declaration.schema.decidedFields = decisions.map(\.field)
     declaration.fingerprint = declaration.wholeFingerprint(partsWithoutRows: partsWithoutRows)
     declaration.warnings = Diagnostic.list(
@@ -93,7 +99,7 @@ struct DeclarationParser {
           directive.error(
             "@\(directive.name) belongs to a handler", hint: "put it below an @on, or between its statements")
         )
-      } else if !["on", "query"].contains(section.directive?.name),
+      } else if !["on", "query", "timer", "call"].contains(section.directive?.name),
         let stray = section.statements.first(where: { $0.tokens[0].text != "create" })
       {
         errors.append(
@@ -294,7 +300,9 @@ struct DeclarationParser {
     if let second = statements.dropFirst().first {
       errors.append(second.source.error("a query has only one statement", hint: Self.hint(forStray: second)))
     }
-    let parameters = signature.columns + [Relation.Column("_caller", .text)]
+    let caller = Signature.Field.caller
+    let parameters =
+      signature.columns + (signature.fields.contains { $0.name == caller.name } ? [] : [caller.column])
     if let unknown = statement.parameters(notIn: parameters).first {
       throw unknown.error(
         ":\(unknown.text) is not in the signature of \(name.text)",
@@ -310,6 +318,28 @@ struct DeclarationParser {
     } catch {
       report(error, in: statement)
     }
+  }
+
+  // MARK: Timers and calls
+
+  private mutating func parseDueWork() {
+    var first: [Declaration.Handler] = []
+    var last: [Declaration.Handler] = []
+    for name in ["timer", "call"] {
+      for (directive, statements) in all(name, maximum: Declaration.dueWorkMaximum) {
+        do {
+          let parser = DueWorkParser(directive: directive, declaration: declaration, checker: checker)
+          let (work, before, after) = try parser.parse(statements)
+          declaration.dueWork.append(work)
+          partsWithoutRows.append(work.fingerprint)
+          first += before
+          last.append(after)
+        } catch {
+          errors.append(error)
+        }
+      }
+    }
+    declaration.handlers = first + declaration.handlers + last
   }
 
   // MARK: Changes

@@ -67,7 +67,17 @@ extension Declaration {
   /// - Parameter tables: a store that has the tables and indexes of this declaration.
   public func warnings(plannedBy tables: TableReader) async throws(DatabaseError) -> [Diagnostic] {
     var found: [SourceError] = []
-    for handler in handlers {
+    for work in dueWork {
+      for (statement, column) in [(work.count, "_at"), (work.lookup, "_key")]
+      where try await !tables.fullScans(of: statement).isEmpty {
+        found.append(
+          work.source.source.error(
+            "\(work.label) reads a whole table whenever the table changes",
+            hint: "create an index on the column that is selected as \(column)"))
+        break
+      }
+    }
+    for handler in handlers where handler.isWritten {
       let statements =
         handler.guardSteps.isEmpty
         ? Array(zip(handler.statements, handler.source.statements))
@@ -89,7 +99,7 @@ extension Declaration {
   /// Finds the types and paths that the sampled events do not have, and that may therefore be misspelled.
   func mismatches(with samples: [TopicName: EventSample]) -> [SourceError] {
     var found: [SourceError] = []
-    for handler in handlers {
+    for handler in handlers where handler.isWritten {
       let selector = handler.selector
       let offset = handler.source.offset
       // The names in protobuf events have been checked against their schemas.

@@ -13,14 +13,8 @@ extension TestFile.Event {
     var arguments = ArgumentReader(
       directive,
       usage: "@given [TIME] [TYPE] [from TOPIC] [key KEY] [header NAME TEXT] {JSON} | null | value TEXT")
-    var time = (earlier.last?.record.timestamp ?? 0) + 1000
-    if arguments.keyword.first?.isNumber == true && arguments.keyword.contains(":") {
-      let word = try arguments.word("a time")
-      guard case .integer(let given)? = try? FieldType.timestamptz.value(of: word.text) else {
-        throw word.error("the time is not valid", hint: "write it with its zone: 2026-12-23T10:00:00Z")
-      }
-      time = given
-    }
+    let hasTime = arguments.keyword.first?.isNumber == true && arguments.keyword.contains(":")
+    let time = hasTime ? try Self.time(&arguments) : Self.nextTime(after: earlier)
     let hasType = !["", "from", "key", "header", "null", "value"].contains(arguments.keyword)
     let type = hasType ? try arguments.word("an event type") : nil
     let input = try Self.input(&arguments, of: declaration, type: type?.text)
@@ -38,10 +32,69 @@ extension TestFile.Event {
         RecordHeader(key: name.text, value: ByteBuffer(try arguments.word("its value").text)))
     }
     record.value = try Self.value(&arguments, in: input.format, type: type?.text, declaration.schemas)
-    let position = earlier.last { $0.topic == input.topic }.map { $0.record.offset + 1 } ?? 0
+    self.init(.client, record, in: input.topic, at: directive, after: earlier)
+  }
+
+  /// Parses `@at`.
+  init(at directive: SourceFile.Directive, of declaration: Declaration, after earlier: [Self])
+    throws(SourceError)
+  {
+    var arguments = ArgumentReader(directive, usage: "@at TIME")
+    let record = Record(value: nil, timestamp: try Self.time(&arguments))
+    try arguments.finish()
+    guard !declaration.dueWork.isEmpty else {
+      throw directive.error("the declaration has no @timer and no @call", hint: "write the time after @given")
+    }
+    self.init(.clock, record, in: declaration.topics[0], at: directive, after: earlier)
+  }
+
+  /// Parses `@responds`.
+  init(response directive: SourceFile.Directive, of declaration: Declaration, after earlier: [Self])
+    throws(SourceError)
+  {
+    var arguments = ArgumentReader(directive, usage: "@responds TYPE [key KEY] STATUS [BODY] | never")
+    let type = try arguments.word("the type of a call")
+    let calls = declaration.dueWork.filter { $0.target != nil }
+    guard let call = calls.first(where: { $0.type == type.text }) else {
+      throw type.error(
+        "no @call has the type \(type.text)", hint: suggestion(for: type.text, among: calls.map(\.type)))
+    }
+    var record = Record(value: nil, timestamp: Self.nextTime(after: earlier))
+    if arguments.take("key") { record.key = ByteBuffer(try arguments.word("a key").text) }
+    var response = DueWork.Response(failure: "the target has not responded in time")
+    if arguments.take("never") {
+      try arguments.finish()
+    } else {
+      let word = try arguments.word("a status, or the word never")
+      guard let status = Int(word.text), (200...599).contains(status) else {
+        throw word.error("the status must be a number from 200 to 599, or the word never")
+      }
+      response = DueWork.Response(status: status, body: ByteBuffer(arguments.rest.text))
+    }
+    self.init(.target(call, response), record, in: declaration.topics[0], at: directive, after: earlier)
+  }
+
+  private init(
+    _ source: Source, _ record: Record, in topic: TopicName, at directive: SourceFile.Directive,
+    after earlier: [Self]
+  ) {
+    let position = earlier.last { $0.topic == topic }.map { $0.record.offset + 1 } ?? 0
     self.init(
-      topic: input.topic, record: StoredRecord(offset: position, timestamp: time, record: record),
+      source: source, topic: topic,
+      record: StoredRecord(offset: position, timestamp: record.timestamp ?? 0, record: record),
       offset: directive.offset)
+  }
+
+  private static func nextTime(after earlier: [Self]) -> Int64 {
+    (earlier.last?.record.timestamp ?? 0) + 1000
+  }
+
+  private static func time(_ arguments: inout ArgumentReader) throws(SourceError) -> Int64 {
+    let word = try arguments.word("a time")
+    guard case .integer(let time)? = try? FieldType.timestamptz.value(of: word.text) else {
+      throw word.error("the time is not valid", hint: "write it with its zone: 2026-12-23T10:00:00Z")
+    }
+    return time
   }
 
   /// Without `from`, the event is in the topic that its handler names, or else in the first.

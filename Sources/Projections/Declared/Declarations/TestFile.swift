@@ -16,7 +16,18 @@ public struct TestFile: Sendable {
     let offset: Int
   }
 
+  /// A step that lets time pass, and may add an event.
   public struct Event: Sendable {
+    public enum Source: Sendable {
+      /// The record is given.
+      case client
+      /// Only the time of the record counts.
+      case clock
+      /// The target responds to the first call of this type that is due, or to that with the record's key.
+      case target(DueWork, DueWork.Response)
+    }
+
+    public var source = Source.client
     public let topic: TopicName
     public let record: StoredRecord
     /// A part of the cause for which it must be rejected; nil if it must be accepted.
@@ -90,12 +101,15 @@ public struct TestFile: Sendable {
     case "given":
       let event = try Event(directive, of: declaration, after: current.events)
       current.events.append(event)
+    case "at": current.events.append(try Event(at: directive, of: declaration, after: current.events))
+    case "responds":
+      current.events.append(try Event(response: directive, of: declaration, after: current.events))
     case "rejects":
       guard let last = current.events.indices.last, current.events[last].rejection == nil else {
         throw directive.error("@rejects must follow the @given of its event")
       }
       current.events[last].rejection = argument
-    default: throw directive.unknown(among: ["test", "given", "rejects"])
+    default: throw directive.unknown(among: ["test", "given", "at", "responds", "rejects"])
     }
   }
 

@@ -8,14 +8,19 @@ struct AppendWatch {
   static let idleInterval = Duration.seconds(10)
 
   private var ends: [(any SourcePartition, LogOffset)] = []
-  private var changes: (counter: ChangeCounter, count: Int)?
+  private var changes: [(counter: ChangeCounter, count: Int)] = []
   /// Requests whose next arrival ends the wait too.
   var appends: PendingAppends?
 
   init(_ partitions: [any SourcePartition]) { add(partitions) }
 
   /// Creates a watch that the next change ends too. Look up the partitions afterwards, since a change may add some.
-  init(_ counter: ChangeCounter) { changes = (counter, counter.count) }
+  init(_ counter: ChangeCounter) { add(counter) }
+
+  mutating func add(_ counter: ChangeCounter) { changes.append((counter, counter.count)) }
+
+  /// True if one of the counters has been incremented since it was added.
+  var hasCounted: Bool { changes.contains { $0.counter.count != $0.count } }
 
   mutating func add(_ partitions: [any SourcePartition]) { ends += partitions.map { ($0, $0.extent().end) } }
 
@@ -38,8 +43,8 @@ struct AppendWatch {
       }
     }
     if appends?.notify(wake) == false { return }
-    let ticket = changes.map { $0.counter.notify(after: $0.count, wake) }
-    defer { if let ticket { changes?.counter.cancelNotification(ticket) } }
+    let counted = changes.map { ($0.counter, $0.counter.notify(after: $0.count, wake)) }
+    defer { for (counter, ticket) in counted { counter.cancelNotification(ticket) } }
     if await condition.wait(until: deadline) == .cancelled { throw CancellationError() }
   }
 }

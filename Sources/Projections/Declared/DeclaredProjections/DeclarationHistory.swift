@@ -7,6 +7,7 @@ import Protobuf
 import Publishing
 public import Runtime
 
+typealias CallsResumed = Varve_Declarations_V1_CallsResumed
 typealias CandidateWithdrawn = Varve_Declarations_V1_CandidateWithdrawn
 typealias ErasureProposed = Varve_Declarations_V1_ErasureProposed
 typealias ProjectionDeclared = Varve_Declarations_V1_ProjectionDeclared
@@ -258,6 +259,8 @@ public struct DeclarationHistory: Sendable {
   private(set) var letterTopics: [ProjectionName: Set<String>] = [:]
   /// The IDs of the receipts whose events were erased, with the times until which retries are refused.
   private(set) var erasedReceipts: [String: Int64] = [:]
+  /// The timeline on which calls may be made, by the ID of the guarded topic.
+  private var timelinesOfCalls: [String: UInt32] = [:]
   private(set) var next = LogOffset.zero
   private(set) var lostRecords = 0
 
@@ -304,6 +307,12 @@ public struct DeclarationHistory: Sendable {
       ?? lostRecords) + 1
   }
 
+  /// True if the topic of a revision has lost events since its calls were allowed. Calls that were made or cancelled may be due again.
+  func pausesCalls(of revision: Revision, in log: EventLog) -> Bool {
+    guard let allowed = revision.guardedTopicID.flatMap({ timelinesOfCalls[$0] }) else { return false }
+    return allowed != log.timeline(of: revision.topics[0])?.id.value
+  }
+
   /// The erasure whose events a revision leaves out.
   func erasure(of revision: Revision) -> ErasureStep? {
     let id = revision.event.erasureID
@@ -343,6 +352,11 @@ public struct DeclarationHistory: Sendable {
       entry.erasedBefore = entries[revision.name]?.erasedBefore ?? 0
       entries[revision.name] = entry
       if !event.deadLetters.isEmpty { letterTopics[revision.name, default: []].insert(event.deadLetters) }
+      if event.timelineOfCalls != 0, let topic = revision.guardedTopicID, timelinesOfCalls[topic] == nil {
+        timelinesOfCalls[topic] = event.timelineOfCalls
+      }
+    } else if let event = try CallsResumed(record) {
+      timelinesOfCalls[event.topicID] = event.timeline
     } else if let event = try RejectsCopied(record), let name = ProjectionName(event.projection) {
       letterTopics[name, default: []].insert(event.topic)
     } else if var step = try ErasureStep(record) {

@@ -100,6 +100,14 @@ public struct DeclarationPlan: Sendable {
       )
     }
     try checkGuard(context)
+    for case let target? in declaration.dueWork.map(\.target)
+    where context.settings.targets[target] == nil && !options.rebuilds {
+      throw DeclaredProjectionError(
+        "the node has no target \(target)",
+        hint:
+          "set projections.targets.\(target).url and its secret in the configuration of every node, and restart the nodes"
+      )
+    }
     if options.rebuilds, let previous {
       let stop = running?.live?.state.failure?.offset.value ?? -1
       // A replay would pass the accepted event at which the tables have stopped.
@@ -310,9 +318,7 @@ public struct DeclarationPlan: Sendable {
     let unguarded = (resumed?.revision.foreignOffsets ?? []) + [(resumed?.end ?? 0)..<end]
     let offsets = guarding?.foreignOffsets ?? unguarded.filter { !$0.isEmpty }
     if offsets.isEmpty { return [] }
-    if declaration.handlers.flatMap(\.statements).flatMap(\.parameters).contains(where: {
-      $0.name == "_caller"
-    }) {
+    if declaration.handlers.contains(where: { !$0.storedCallerFields.isEmpty }) {
       throw DeclaredProjectionError(
         "\(topic.name) has events from a time without a guard, when any writer could claim to be any :_caller",
         hint:
@@ -442,6 +448,9 @@ public struct DeclarationPlan: Sendable {
     if let topic = declaration.guardedTopic, context.log.hasTopic(topic) {
       event.foreignBounds = try foreignOffsets(in: context.log.topic(topic)).flatMap {
         [$0.lowerBound, $0.upperBound]
+      }
+      if declaration.dueWork.contains(where: { $0.target != nil }) {
+        event.timelineOfCalls = try context.log.topic(topic).timeline.id.value
       }
       event.hasForeignEvents = !event.foreignBounds.isEmpty
       event.guardedFrom =

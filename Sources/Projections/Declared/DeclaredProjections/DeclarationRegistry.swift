@@ -20,6 +20,9 @@ public final class DeclarationRegistry: TableRegistry {
     var isClosed = false
   }
 
+  /// The limit with which a guarded topic is created. Its events come from end users, and are kept for ever.
+  private static let guardedEventBytes = 16 << 10
+
   let context: DeclaredContext
   private let state = LockedValue(State())
   private let refreshing = AsyncMutex()
@@ -40,6 +43,15 @@ public final class DeclarationRegistry: TableRegistry {
       labels: ["projection"]
     ) { [weak self] in
       (self?.projections ?? []).map { ([$0.name.text], Double($0.state.withLock { $0.sizeBytes })) }
+    }
+    registry.gauge(
+      "varve_projection_overdue_rows",
+      help: "Rows of a timer or a call that have been due for more than 10 seconds.",
+      labels: ["projection", "type"]
+    ) { [weak self] in
+      (self?.projections ?? []).flatMap { projection in
+        projection.dueStatuses.map { ([projection.name.text, $0.type], Double($0.overdueRows)) }
+      }
     }
   }
 
@@ -234,11 +246,50 @@ public final class DeclarationRegistry: TableRegistry {
 
   /// Replays the log as a plan would, into temporary tables, and returns the differences from the tables in use.
   public func changes(of plan: DeclarationPlan) async throws -> RowChanges? {
-    guard plan.action == .create || plan.action == .rebuild else { return nil }
-    let trial = Trial(try plan.revision(by: "", context), beside: self[plan.declaration.name]?.live, context)
-    var changes = try await trial.changes()
-    if plan.changeOfGuard != nil { changes.needsConsent = true }
+    let live = self[plan.declaration.name]?.live
+    let counter = DueCounter(plan.declaration, at: context.time.wall.milliseconds)
+    var changes = RowChanges(projection: plan.declaration.name.text)
+    switch plan.action {
+    case .none: return nil
+    case .update:
+      changes.due = try await counter.newRows(in: live?.store, beside: live)
+      if changes.due.isEmpty { return nil }
+    case .create, .rebuild:
+      var due: [String: Int] = [:]
+      changes = try await Trial(try plan.revision(by: "", context), beside: live, context).changes {
+        due = try await counter.newRows(in: $0, beside: live)
+      }
+      changes.due = due
+    }
+    if plan.changeOfGuard != nil || !changes.due.isEmpty { changes.needsConsent = true }
     return changes
+  }
+
+  /// A new timer or call may find rows from long ago. Unchanged ones cannot, since no row changes without consent.
+  private func requireNothingNewlyDue(by plan: DeclarationPlan) async throws {
+    let known = self[plan.declaration.name]?.live?.declaration.dueWork.map(\.fingerprint) ?? []
+    guard !plan.options.acceptsChanges, !plan.options.rebuilds,
+      plan.declaration.dueWork.contains(where: { !known.contains($0.fingerprint) }),
+      let rows = try await changes(of: plan)?.dueRows, !rows.isEmpty
+    else { return }
+    throw RevisionWithdrawn(reason: rows.joined(separator: ", and "))
+  }
+
+  /// Allows the calls of a projection after a restore. Returns false if they have not been waiting.
+  public func resumeCalls(of projection: DeclaredProjection, by actor: String) async throws -> Bool {
+    await changing.lock()
+    defer { changing.unlock() }
+    try await refresh()
+    let revision = projection.entry.active ?? projection.entry.latest
+    guard history.pausesCalls(of: revision, in: context.log) else { return false }
+    let topic = try context.log.topic(revision.topics[0])
+    var event = CallsResumed()
+    event.projection = projection.name.text
+    event.topicID = topic.id.description
+    event.timeline = topic.timeline.id.value
+    event.actor = actor
+    try await append([try event.record(of: projection.name)])
+    return true
   }
 
   /// The revision that the tables of a projection have, if a repair has removed it from the log.
@@ -265,6 +316,7 @@ public final class DeclarationRegistry: TableRegistry {
     if let reason = plan.changeOfGuard, !plan.options.acceptsChanges {
       throw RevisionWithdrawn(reason: reason)
     }
+    try await requireNothingNewlyDue(by: plan)
     let declaration = plan.declaration
     let log = context.log
     await changing.lock()
@@ -301,6 +353,7 @@ public final class DeclarationRegistry: TableRegistry {
     if declaration.guardedTopic != nil {
       complete.partitions = 1
       complete.timestampType = .createTime
+      complete.recordBytesMaximum = min(complete.recordBytesMaximum, Self.guardedEventBytes)
     }
     for topic in plan.missingTopics { try await log.addTopic(topic, complete) }
     if let topic = declaration.guardedTopic { try await log.setGuard(of: topic, to: declaration.name.text) }

@@ -14,6 +14,12 @@ public struct DeclaredSettings: Sendable {
   public var heldFor = Duration.seconds(7 * 86_400)
   /// The time between snapshots of tables whose events expire.
   public var snapshotInterval = Duration.seconds(3600)
+  /// The bytes that an end user may append to a projection in a day.
+  public var callerBytesPerDay = 16 << 20
+  /// False for a command that opens the tables of a stopped node, which must neither fire timers nor call services.
+  public var runsDueWork = false
+  /// The services that `@call` can name.
+  public var targets: [String: any CallTarget] = [:]
   /// Nil outside a cluster.
   public var fetchSnapshot: SnapshotFetch?
   /// Calls `DeclarationRegistry.buildFailure` on the leader, and returns nil if no leader responds. It is set if the nodes of a cluster
@@ -98,6 +104,7 @@ final class DeclaredContext: Sendable {
   }
 
   func close(_ tables: OpenGeneration?) async {
+    tables?.beginClosing()
     if let store = tables?.store { await close(store, on: store.loop) }
   }
 }
@@ -106,8 +113,14 @@ final class DeclaredContext: Sendable {
 struct DeclaredMetrics: Sendable {
   fileprivate let rejected, unknown, changes: MetricFamily<Counter>
   let statements: MetricFamily<Histogram>
+  let calls: MetricFamily<Counter>
 
   init(_ registry: MetricRegistry) {
+    calls = registry.counter(
+      "varve_projection_calls_total",
+      help:
+        "Calls of a declared projection to a target, by the class of the status, such as 2xx, or none without a response.",
+      labels: ["projection", "target", "status"])
     statements = registry.histogram(
       "varve_projection_statement_seconds",
       help: "Time that the statements of a handler take, for a sample of its runs.",
@@ -129,6 +142,8 @@ struct DeclaredMetrics: Sendable {
 final class DeclaredCounts: Sendable {
   let common: ProjectionCounts
   let changes: Counter
+  /// The requests that the guard has refused on this node, by constraint or code.
+  let refusals = LockedValue<[String: Int64]>([:])
   let logger: Logger
   private let name: String
   private let unknown: Counter

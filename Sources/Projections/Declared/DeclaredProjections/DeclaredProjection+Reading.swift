@@ -371,8 +371,10 @@ extension DeclaredProjection {
     return statuses
   }
 
-  /// A problem that does not keep events from being applied.
-  public var warning: String? {
+  /// The problems that do not keep events from being applied.
+  public var warnings: [String] { [warning].compactMap { $0 } + dueStatuses.flatMap(\.warnings) }
+
+  private var warning: String? {
     state.withLock { state in
       if !state.holdsLog {
         return "it has made no progress for a week, and no longer holds back retention"
@@ -383,6 +385,14 @@ extension DeclaredProjection {
       if let failure = state.snapshots.failure { return "taking a snapshot failed: \(failure)" }
       return state.maintenance.failure.map { "sending dead letters or holding back retention failed: \($0)" }
     }
+  }
+
+  /// The requests that the guard on this node has refused since the node's start, by constraint or code.
+  public var refusals: [String: Int64] { counts.refusals.withLock { $0 } }
+
+  /// The timers and calls; empty unless this node runs them.
+  public var dueStatuses: [DueStatus] {
+    state.withLock { $0.dueStatuses.values.sorted { $0.type < $1.type } }
   }
 
   var partitionStatuses: [ProjectionPartitionStatus] {

@@ -1,5 +1,5 @@
 import Core
-import Database
+public import Database
 import Declarations
 public import EventLog
 import Observability
@@ -30,6 +30,10 @@ public final class DeclaredProjection: Sendable {
     var candidate = Side()
     var maintenance = Side()
     var snapshots = Side()
+    /// The task that runs the timers and calls.
+    var dueWork = Side()
+    /// By the type of the events. Only the owner has any.
+    var dueStatuses: [String: DueStatus] = [:]
     /// The step that is being taken; nil once the life cycle no longer wants the step.
     var running: (step: Step, task: Task<Void, Never>)?
     /// The step whose error is in `candidate.failure`.
@@ -83,6 +87,7 @@ public final class DeclaredProjection: Sendable {
   let state: LockedValue<State>
   let sending = AsyncMutex()
   let appends: PendingAppends
+  let budgets: LockedValue<CallerBudgets>
   /// Nil with PostgreSQL.
   let snapshots: TablesSnapshots?
   let counts: DeclaredCounts
@@ -99,12 +104,15 @@ public final class DeclaredProjection: Sendable {
     counts = DeclaredCounts(of: name, context)
     snapshots = TablesSnapshots(of: name, context)
     appends = PendingAppends(on: context.loop)
+    budgets = LockedValue(CallerBudgets(bytesPerDay: context.settings.callerBytesPerDay))
     notifier = PositionNotifier(0, time: context.time)
     let maintenance = ProjectionMaintenance(projection: self)
     reconsider {
       $0.candidate.task = context.loop.spawn { [self] in await drive() }
       $0.maintenance.task = context.loop.spawn { [self] in await retry(\.maintenance, maintenance.run) }
       $0.snapshots.task = context.loop.spawn { [self] in await retry(\.snapshots, maintenance.keepSnapshots) }
+      guard context.settings.runsDueWork else { return }
+      $0.dueWork.task = context.loop.spawn { [self] in await DueWorker.runAll(of: self) }
     }
   }
 
@@ -121,7 +129,7 @@ public final class DeclaredProjection: Sendable {
 
   func close(isDropped: Bool = false) async {
     reconsider { $0.lifeCycle.close() }
-    for side in [\State.maintenance, \.snapshots, \.candidate, \.live] { await endTask(side) }
+    for side in [\State.dueWork, \.maintenance, \.snapshots, \.candidate, \.live] { await endTask(side) }
     if isDropped, let live {
       do {
         try await ProjectionMaintenance(projection: self).sendDeadLetters(
@@ -412,6 +420,7 @@ public final class DeclaredProjection: Sendable {
       var isServed: Bool { self.state.withLock { $0.served != nil } }
       if isServed { try await applier.step(beforeWaiting: recordWorking) }
       recordWorking()
+      self.context.changes.increment()
       let appender = Appender(of: self, applier)
       while isServed {
         if try await !appender.serveRound() { try await applier.step() }
@@ -518,8 +527,13 @@ extension DeclaredProjection {
     return condition
   }
 
-  public func waitForChange(from version: TablesVersion, timeout: Duration) async {
-    _ = await wait(atMost: timeout) { $0.served?.commit.version != version }
+  public func watch(_ statement: CheckedStatement, with arguments: [SQLValue], from version: TablesVersion)
+    -> any ResultWatch
+  {
+    let tables = state.withLock { $0.served }
+    return RowWatch(
+      tables?.commit.tagger.tags(of: statement, with: arguments) ?? [], of: tables, in: version.build, context
+    )
   }
 
   /// Changes reach the topic before the tables commit them. So this notes the end of the topic, and waits for the tables to get there.

@@ -95,7 +95,7 @@ struct DecodedEvents: Sendable {
 }
 
 extension Declaration.Handler {
-  fileprivate var place: String { "@on \(label) in line \(line)" }
+  fileprivate var place: String { "@\(directive) \(label) in line \(line)" }
 
   /// The values of one run.
   fileprivate var parameterNames: [String] { Set(statements.flatMap { $0.parameters.map(\.name) }).sorted() }
@@ -252,7 +252,7 @@ final class HandlerRunner {
   var timer: HandlerTimer?
   /// With a clock, the timeout applies to all runs of an event together, and long transactions end early.
   var clock: (any TimeSource)?
-  private let timeout: Duration
+  let timeout: Duration
   /// The place at which an event has run out of time between two statements.
   private var overdue: (event: Int, statement: Int?)?
   private var runsUntilSample = 1
@@ -288,20 +288,17 @@ final class HandlerRunner {
   /// Decides and applies the events of requests, within `writer.write`. It throws at the first event that is refused. Afterwards
   /// `decider` has the decided values.
   ///
-  /// - Parameter beginsRequest: true for the index of a request's first event. The timeout applies to a whole request.
+  /// - Parameter hasTime: it is asked before each event but the first, and returns false to fail the event for lack of time.
   func decide(
     _ decoded: DecodedEvents, _ range: Range<Int>, within room: DecisionRoom, in tables: Tables,
-    beginsRequest: (Int) -> Bool
+    hasTime: (Int) -> Bool
   ) async throws(DatabaseError) {
     decider.begin(within: room)
     var next = range.lowerBound
     var done = range.lowerBound
-    var began = clock?.monotonic
     let isLate = try await run(decoded, from: &next, to: range.upperBound, by: decider, in: tables) { _ in
       done += 1
-      guard done < range.upperBound, let now = clock?.monotonic else { return false }
-      if beginsRequest(done) { began = now }
-      return now.since(began ?? now) > timeout
+      return done < range.upperBound && !hasTime(done)
     }
     guard isLate else { return }
     overdue = (next, nil)

@@ -13,11 +13,15 @@ final class OpenGeneration: Sendable {
   final class Commit: Sendable {
     let state: TablesState
     let declaration: Declaration
+    let tagger: RowTagger
     let version: TablesVersion
 
-    fileprivate init(_ state: TablesState, _ declaration: Declaration, _ generation: Generation) {
+    fileprivate init(
+      _ state: TablesState, _ declaration: Declaration, _ tagger: RowTagger, _ generation: Generation
+    ) {
       self.state = state
       self.declaration = declaration
+      self.tagger = tagger
       version = TablesVersion(build: "\(generation.number).\(state.revision.number)", positions: state.tokens)
     }
   }
@@ -38,6 +42,8 @@ final class OpenGeneration: Sendable {
   let sharedError = LockedValue<String?>(nil)
   /// Nil unless the tables are being compared with others.
   let changedKeys = LockedValue<ChangedKeys?>(nil)
+  let watches = RowWatches()
+  private let hasClosed = LockedValue(false)
   private let damage = LockedValue<Damage?>(nil)
   private let last: LockedValue<(commit: Commit, isOutdated: Bool)>
   private let onCommit: @Sendable () -> Void
@@ -45,6 +51,7 @@ final class OpenGeneration: Sendable {
   var commit: Commit { last.withLock { $0.commit } }
   var state: TablesState { commit.state }
   var declaration: Declaration { commit.declaration }
+  var isClosed: Bool { hasClosed.withLock { $0 } }
   var isDamaged: Bool { damage.withLock { $0 != nil } }
   var hasWrongRows: Bool { damage.withLock { $0 == .wrongRows } }
 
@@ -63,7 +70,7 @@ final class OpenGeneration: Sendable {
       if !isObserved { try await store.prepare(creating: revision) }
       let state = try await store.state()
       let declaration = try await loop.run { try state.revision.parse() }
-      last = LockedValue((Commit(state, declaration, generation), false))
+      last = LockedValue((Commit(state, declaration, RowTagger(declaration), generation), false))
       self.generation = generation
       self.store = store
       self.onCommit = onCommit
@@ -75,15 +82,24 @@ final class OpenGeneration: Sendable {
 
   func beginCommit() { last.withLock { $0.isOutdated = true } }
 
-  func recordCommit(_ state: TablesState) throws {
+  /// Ends all watches, since no commit will follow.
+  func beginClosing() {
+    hasClosed.withLock { $0 = true }
+    watches.notify(of: nil)
+  }
+
+  /// - Parameter tags: the rows that were written since the last commit; nil if they are not known.
+  func recordCommit(_ state: TablesState, writing tags: Set<RowTag>? = nil) throws {
     let before = commit
     if state.revision.number < before.state.revision.number {
       throw DatabaseError.lostCommits(of: generation.projection)
     }
-    let declaration =
-      before.state.revision.number == state.revision.number ? before.declaration : try state.revision.parse()
-    let new = Commit(state, declaration, generation)
+    let isRevised = before.state.revision.number != state.revision.number
+    let declaration = isRevised ? try state.revision.parse() : before.declaration
+    let new = Commit(state, declaration, isRevised ? RowTagger(declaration) : before.tagger, generation)
+    if state.positions != before.state.positions { watches.notify(of: tags) }
     last.withLock { $0 = (new, false) }
+    if isRevised { watches.notify(of: nil) }
     onCommit()
   }
 
@@ -121,8 +137,19 @@ final class OpenGeneration: Sendable {
     new.positions = try await store.change { try await Self.positions(in: $0.reader, notBefore: known) }
     if new.positions == known.positions { return false }
     new.failure = nil
-    try recordCommit(new)
+    try await recordObserved(new)
     return true
+  }
+
+  /// Records commits that another node has made.
+  func recordObserved(_ new: TablesState) async throws {
+    let known = state.positions
+    guard new.positions != known, !declaration.schema.queries.isEmpty else { return try recordCommit(new) }
+    try recordCommit(
+      new,
+      writing: try await store.change {
+        try await SharedTags.load(from: known, to: new.positions, in: $0.reader)
+      })
   }
 
   func hasLostCommits() async throws -> Bool {

@@ -39,6 +39,10 @@ final class TablesApplier {
   private let counts: DeclaredCounts?
   private let runner: HandlerRunner
   private lazy var guardDecoder = HandlerDecoder(declaration, isForGuard: true)
+  private(set) lazy var claims = ClaimNames(declaration)
+  /// Nil unless the tables are in use, and something may watch them.
+  private let tagger: RowTagger?
+  private var commits = 0
   private let publishers: [ChangePublisher]
   private let tombstoneWindows: TombstoneWindows?
   /// While `readAhead` runs, only that task uses them.
@@ -108,7 +112,13 @@ final class TablesApplier {
     var limits = context.settings.limits
     limits.sizeBytesMaximum = min(limits.sizeBytesMaximum, sizeBytesMaximum)
     let isCompared = generation?.changedKeys.withLock { $0 != nil } == true
-    let observed = isCompared ? declaration.schema.relations : publishers.map(\.relation)
+    let isWatched = counts != nil && !(declaration.schema.queries.isEmpty && declaration.dueWork.isEmpty)
+    let tagger = isWatched ? generation?.commit.tagger : nil
+    let published = publishers.map(\.relation.name)
+    let observed = declaration.schema.relations.filter {
+      isCompared || published.contains($0.name) || tagger?.needsRows(of: $0) == true
+    }
+    self.tagger = tagger
     runner = HandlerRunner(declaration, observing: observed, limits: limits)
     runner.isRemote = store.isPostgres
     runner.clock = context.time
@@ -419,12 +429,15 @@ final class TablesApplier {
   /// Has the guard decide requests, and commits the accepted events once `append` has made them durable. The tables must be at the end
   /// of the log.
   func commit(
-    _ requests: [PendingAppend], _ empty: AppendDraft, append: (AppendDraft, LogOffset) async throws -> Void
+    _ requests: [PendingAppend], _ empty: AppendDraft, of projection: DeclaredProjection,
+    append: (AppendDraft, LogOffset) async throws -> Void
   ) async throws {
     let partition = empty.partition
     let first = state.positions[empty.partition, default: 0]
     let settings = try context.log.topic(partition.topic).settings
-    let round = Guard(requests, empty, from: first, within: settings, declaration, guardDecoder, runner)
+    let round = Guard(
+      requests, empty, from: first, within: settings, declaration, claims, guardDecoder, runner,
+      of: projection)
     while true {
       do {
         return try await commit { tables, new in
@@ -458,6 +471,7 @@ final class TablesApplier {
   {
     let began = Tracer.process.now
     var new = state
+    var tags: Set<RowTag>?
     let (decoded, applied) = try await store.write(orThrow: { $0 as any Error }) { tables in
       if store.isPostgres { try await requireKnownPositions(tables) }
       let (decoded, applied) = try await body(tables, &new)
@@ -470,6 +484,12 @@ final class TablesApplier {
           runner.writer.changes, of: decoded, at: new.positions, in: tables.writer)
         counts?.changes.increment(by: UInt64(count))
       }
+      tags = tagger?.tags(writtenBy: runner.writer)
+      if let tags, store.isPostgres, context.log.replica != nil, new.positions != state.positions {
+        commits += 1
+        try SharedTags.store(
+          tags, ofCommit: commits, from: state.positions, to: new.positions, in: tables.writer)
+      }
       generation?.beginCommit()
       return (decoded, applied)
     }
@@ -478,7 +498,7 @@ final class TablesApplier {
       if keys != nil && runner.writer.hasDroppedChanges { keys = .unknown }
     }
     advance(to: new, by: applied, of: decoded, since: began)
-    try generation?.recordCommit(new)
+    try generation?.recordCommit(new, writing: tags)
     if runner.writer.hasDroppedChanges { try await reconcileChanges() }
   }
 

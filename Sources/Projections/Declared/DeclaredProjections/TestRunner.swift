@@ -83,7 +83,6 @@ public struct TestRunner: Sendable {
     try await Store.withTemporary(in: postgres, on: loop) { store in
       let trial = try await TrialTables(declaration, in: store)
       let trialGuard = declaration.guardedTopic.map { TrialGuard(declaration, of: $0, in: store) }
-      var accepted: [(PartitionID, StoredRecord)] = []
       var outcome = TestFile.Outcome()
       var applied = 0
       for (index, end) in (test.queries.map(\.events) + [test.events.count]).enumerated() {
@@ -91,11 +90,8 @@ public struct TestRunner: Sendable {
           let events = test.events[applied..<(isOneByOne ? applied + 1 : end)]
           applied = events.endIndex
           if let trialGuard {
-            for (number, verdict) in zip(events.indices, try await trialGuard.decide(events.map(\.record))) {
-              switch verdict {
-              case .accepted(let record): accepted.append((PartitionID(events[number].topic, 0), record))
-              case .refused(let cause): outcome.rejections[number] = cause
-              }
+            for (number, cause) in zip(events.indices, try await trialGuard.take(events)) {
+              outcome.rejections[number] = cause
             }
             continue
           }
@@ -111,6 +107,7 @@ public struct TestRunner: Sendable {
         }
       }
       let tables = try await contents(of: store)
+      let accepted = (trialGuard?.accepted ?? []).map { (PartitionID(declaration.topics[0], 0), $0) }
       return (outcome, tables, accepted)
     }
   }

@@ -272,6 +272,7 @@ extension SQLChecker {
       !translator.onlyCompares || relations.contains { $0.canFail && translator.reads.contains($0.name) }
     relations.append(view)
     weights[name] = (translator.weight, query.values.map(\.weight))
+    viewTables[name] = Set(translator.inputs.map(\.table))
     return .view(view, reads: translator.reads)
   }
 

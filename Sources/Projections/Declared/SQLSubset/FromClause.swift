@@ -46,6 +46,7 @@ extension Translator {
 
   /// Translates a `from` clause, and adds its sources to the scope.
   func from(_ items: [SyntaxNode]) throws(SourceError) -> SQL {
+    scopes.append(scope)
     let parts = try planned { () throws(SourceError) in try items.map(joined) }
     scope.sources = parts.flatMap(\.sources)
     scope.columns = parts.flatMap(\.columns)
@@ -115,6 +116,7 @@ extension Translator {
       let relation = try schema.relation(node)
       sql = try read(relation, at: node)
       source = self.source(relation, name: name, alias: alias)
+      scope.relations.append((relation, source))
     }
     try charge(source.columns.count, at: node)
     try Self.rename(&source.columns, to: node["alias"]?.names("colnames") ?? [], at: node)
@@ -208,6 +210,10 @@ extension Translator {
       let inputs = on.value.inputs.intersection(kept.values)
       dependencies = equalities(from: kept, to: other).map { Dependency(inputs: inputs, outputs: $0.outputs) }
     }
+    // An outer join keeps the rows of one side whatever its condition says.
+    let restricted = (kind == "INNER" || kind == "RIGHT" ? left.values : []).union(
+      kind == "INNER" || kind == "LEFT" ? right.values : [])
+    scope.equalPairs += on.value.equalPairs.filter { restricted.contains($0.derived) }
     if kind == "LEFT" || kind == "FULL" { right.makeOptional() }
     if kind == "RIGHT" || kind == "FULL" { left.makeOptional() }
 

@@ -135,6 +135,7 @@ extension Translator {
     guard let clause = node["whereClause"] else { return "" }
     let (sql, value) = try condition(clause)
     scope.dependencies += value.equalities
+    scope.equalPairs += value.equalPairs
     return " WHERE \(sql)"
   }
 

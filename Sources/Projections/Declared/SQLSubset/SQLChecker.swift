@@ -21,6 +21,8 @@ public struct SQLChecker: Sendable {
   var details: [String: Details] = [:]
   /// The weight of each view that was defined here, and of its columns.
   var weights: [String: (total: Int, columns: [Int])] = [:]
+  /// The tables from which each view that was defined here is computed.
+  var viewTables: [String: Set<String>] = [:]
   var indexes: Set<String> = []
   /// The names of each table's constraints, by `EventWriter.failedConstraint`. Unnamed ones are named as PostgreSQL would name them.
   public internal(set) var constraintNames: [String: [String: String]] = [:]
@@ -48,10 +50,17 @@ public struct SQLChecker: Sendable {
       translator.isolatesViews = true
       query = try translator.query(node, in: nil)
     }
-    return CheckedStatement(
-      try translator.finish(query.sql, at: node), parameters: translator.usedParameters,
-      columns: query.resultColumns,
-      reads: translator.reads)
+    return try translator.statement(of: query, at: node)
+  }
+
+  /// Checks a `select` that the node runs by itself. An overflow gives NULL, so that no single row can make the whole query fail.
+  public func tolerantQuery(_ text: String, parameters: [Relation.Column] = []) throws(SourceError)
+    -> CheckedStatement
+  {
+    let node = try SyntaxTree(text, verbs: ["select", "with", "values", "("], expected: "a select").root
+    let translator = Translator(.query, schema: self, parameters: parameters)
+    translator.overflowIsNull = true
+    return try translator.statement(of: translator.query(node, in: nil), at: node)
   }
 
   /// Checks an `insert`, `update` or `delete` of a handler. Its effect must not depend on the plan that a database chooses.
@@ -168,6 +177,15 @@ public struct SQLChecker: Sendable {
     session_user set similar some symmetric system_user table tableoid tablesample then to trailing transaction true union \
     unique update user using values variadic verbose when where window with xmax xmin
     """.split(separator: " "))
+}
+
+extension Translator {
+  fileprivate func statement(of query: Query, at node: SyntaxNode) throws(SourceError) -> CheckedStatement {
+    var statement = CheckedStatement(
+      try finish(query.sql, at: node), parameters: usedParameters, columns: query.resultColumns, reads: reads)
+    statement.inputs = inputs
+    return statement
+  }
 }
 
 /// The result of a `create` statement.

@@ -32,6 +32,9 @@ final class Scope {
   /// The columns that `*` and unqualified names refer to.
   var columns: [NamedValue] = []
   var dependencies: [Dependency] = []
+  /// The tables and views of the `from` clause, and the equalities that restrict their rows.
+  var relations: [(relation: Relation, source: Source)] = []
+  var equalPairs: [EqualPair] = []
   var windows: [SyntaxNode] = []
   var groups: [SQL] = []
   /// The other columns of the sources whose keys are in `groups`.

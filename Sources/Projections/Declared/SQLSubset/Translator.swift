@@ -22,6 +22,8 @@ final class Translator {
   var depth = 0
   var reads: Set<String> = []
   var scope = Scope()
+  /// The scopes that have a `from` clause.
+  var scopes: [Scope] = []
   var commonTables: [CommonTable] = []
   var commonTableCount = 0
   /// True where the plan decides for which rows an expression is computed. An error there would reject an event in one run and not
@@ -208,9 +210,11 @@ final class Translator {
     guard usedParameters[number - 1] == parameter else {
       throw node.error("\(node.token.excerpt) has two types", hint: "write the same cast after each use")
     }
-    return Value(
-      SQL(sqlite: "?\(number)", postgres: "$\(number)").typed(parameter.type), parameter.type,
-      isNullable: parameter.isNullable)
+    return Value(sql(ofParameter: number - 1), parameter.type, isNullable: parameter.isNullable)
+  }
+
+  func sql(ofParameter index: Int) -> SQL {
+    SQL(sqlite: "?\(index + 1)", postgres: "$\(index + 1)").typed(usedParameters[index].type)
   }
 
   private func column(_ node: SyntaxNode) throws(SourceError) -> Value {
@@ -325,6 +329,8 @@ final class Translator {
     for pair in pairs where symbol == "=" {
       value.equalities.append(Dependency(inputs: pair[0].inputs, outputs: [pair[1].sql]))
       value.equalities.append(Dependency(inputs: pair[1].inputs, outputs: [pair[0].sql]))
+      value.equalPairs.append(EqualPair(known: pair[0].sql, derived: pair[1].sql))
+      value.equalPairs.append(EqualPair(known: pair[1].sql, derived: pair[0].sql))
     }
     return value
   }
@@ -342,6 +348,7 @@ final class Translator {
     default:
       var value = Value(condition: "\(terms, separator: " AND ")", of: values)
       value.equalities = values.flatMap(\.equalities)
+      value.equalPairs = values.flatMap(\.equalPairs)
       return value
     }
   }

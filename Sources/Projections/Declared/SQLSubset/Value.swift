@@ -118,6 +118,8 @@ struct Value {
   var condition: SQL?
   /// The equalities that hold if this condition is true.
   var equalities: [Dependency] = []
+  /// The same equalities, as the pairs of expressions that the condition compares.
+  var equalPairs: [EqualPair] = []
   /// Arithmetic without its final test for overflow.
   var unchecked: SQL?
   /// True if PostgreSQL's planner cannot reduce it to a constant.

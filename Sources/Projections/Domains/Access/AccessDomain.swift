@@ -175,7 +175,8 @@ extension Principal {
   }
 
   fileprivate func sharesSignIn(with other: Principal) -> Bool {
-    certificate != nil && certificate == other.certificate || subject != nil && subject == other.subject
+    certificate != nil && certificate == other.certificate
+      || subject != nil && subject == other.subject && !isEveryUser
   }
 
   /// The reason why it cannot be added; nil if it can.
@@ -197,7 +198,7 @@ extension Principal {
     guard [certificate, subject].allSatisfy({ $0?.isPrintable(bytes: 1...1000) ?? true }) else {
       return "a certificate or a subject must have 1 to 1000 bytes, and no control characters"
     }
-    if let reason = projections.invalidity { return reason }
+    if let reason = projections.invalidity ?? excessForEveryUser { return reason }
     if servers != nil && permission != .report { return "a list of servers needs the right report" }
     if permission == .none {
       if files == nil && projections.isEmpty {

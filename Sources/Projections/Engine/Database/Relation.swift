@@ -70,6 +70,18 @@ public struct CheckedStatement: Hashable, Sendable {
     }
   }
 
+  /// The rows of a table on which the result of a query can depend.
+  public struct Input: Hashable, Sendable {
+    public var table: String
+    /// The columns that equal a parameter in all these rows, each with the index of its parameter.
+    public var parameters: [String: Int]
+
+    public init(_ table: String, parameters: [String: Int] = [:]) {
+      self.table = table
+      self.parameters = parameters
+    }
+  }
+
   public var sql: DialectSQL
   /// The parameters `?1` or `$1` and so on, in order. The statement uses each of them.
   public var parameters: [Relation.Column]
@@ -77,6 +89,8 @@ public struct CheckedStatement: Hashable, Sendable {
   public var columns: [Relation.Column]
   /// The tables and views that the statement names.
   public var reads: Set<String>
+  /// For a query, an entry for each use of a table, also through a view that the same checker has defined.
+  public var inputs: [Input] = []
   /// The write that the statement performs; nil for a query.
   public var write: Write?
   /// True for a query that rejects its event unless it returns a row whose first value is true.

@@ -44,6 +44,17 @@ extension SQLValue {
     }
   }
 
+  /// Bytes that are equal exactly if the databases take two values of one type for the same. Swift would equate more strings.
+  public var identifyingBytes: [UInt8] {
+    switch self {
+    case .null: []
+    case .integer(let number): Array("i\(number)".utf8)
+    case .real(let number): Array("r\(number + 0)".utf8)
+    case .text(let text): Array("t".utf8) + text.utf8
+    case .bytes(let bytes): Array("b".utf8) + bytes.withReadableBytes { Array($0) }
+    }
+  }
+
   /// True if this value sorts before another value of the same column. NULL comes first.
   public func precedes(_ other: SQLValue) -> Bool {
     switch (self, other) {

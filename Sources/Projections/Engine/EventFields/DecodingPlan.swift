@@ -194,9 +194,10 @@ struct DecodingPlan {
     }
     var path = field.path.description
     if case .decided = field.path.root { path = "the decided value \(field.path.defaultName)" }
+    let stored = field.path.stored
     fields.append(
       Field(
-        root: field.path.root, steps: add(field.path.steps.dropFirst(field.path.repeatedSteps.count)),
+        root: stored.root, steps: add(stored.steps.dropFirst(stored.repeatedSteps.count)),
         type: field.type,
         fallback: fallback.map { constant($0) }, parameter: parameter, path: constant(path))
     )

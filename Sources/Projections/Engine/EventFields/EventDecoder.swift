@@ -286,7 +286,7 @@ public struct EventDecoder: ~Copyable {
     case .key:
       if field.steps.isEmpty { return try convertKey(to: field) }
       raw = key[try key.follow(field.steps, of: plan.steps, from: JSONIndex.root)]
-    case .header:
+    case .header, .caller, .claims:
       guard case .member(let name) = plan.steps[field.steps.lowerBound] else {
         preconditionFailure("a header has a name")
       }

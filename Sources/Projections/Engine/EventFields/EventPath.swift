@@ -9,9 +9,14 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
     case index(distance: Int), name(distance: Int)
     /// The values that a guard has decided.
     case decided(DecidedShape)
+    /// The name of the client, and the verified claims of its token. A guard records them in headers.
+    case caller, claims
 
     static let all: [Root] =
-      [.value, .key, .header, .time, .type, .topic, .partition, .offset, .id, .decided(.unknown)]
+      [
+        .value, .key, .header, .time, .type, .topic, .partition, .offset, .id, .decided(.unknown), .caller,
+        .claims,
+      ]
       + (0..<EventPath.wildcardsMaximum).flatMap { [Root.index(distance: $0), .name(distance: $0)] }
 
     var text: String {
@@ -26,6 +31,8 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
       case .offset: "_offset"
       case .id: "_id"
       case .decided: "_decided"
+      case .caller: "_caller"
+      case .claims: "_claims"
       case .index(let distance): distance == 0 ? "_index" : "_index_\(distance)"
       case .name(let distance): distance == 0 ? "_name" : "_name_\(distance)"
       }
@@ -62,6 +69,19 @@ public struct EventPath: Hashable, Sendable, CustomStringConvertible {
 
   /// The steps up to and including the last wildcard.
   var repeatedSteps: [Step] { steps.lastIndex { $0.isWildcard }.map { Array(steps[...$0]) } ?? [] }
+
+  /// True for the caller's name, and for a claim of the caller's token.
+  public var isOfCaller: Bool { root == .caller || root == .claims }
+
+  /// The name of the claim, if the field is one.
+  public var claim: String? { root == .claims ? memberNames.first : nil }
+
+  /// The path by which a field is found in a record.
+  var stored: EventPath {
+    guard isOfCaller else { return self }
+    return EventPath(
+      root: .header, steps: [.member(claim.map(EventInput.header(ofClaim:)) ?? EventInput.callerHeader)])
+  }
 
   /// True if the field is in a header that a guard adds only after its handlers have run.
   var isSetByGuard: Bool {
@@ -112,6 +132,10 @@ extension DirectiveScanner {
     case .decided:
       guard path.steps.count == 1, path.memberNames.count == 1 else {
         throw SourceError(at: start, "expected the name of one decided value", hint: "write _decided.number")
+      }
+    case .claims:
+      guard path.steps.count == 1, path.memberNames.count == 1 else {
+        throw SourceError(at: start, "expected the name of one claim", hint: "write _claims.email")
       }
     default:
       if !path.steps.isEmpty { throw SourceError(at: start, "\(path.root.text) has no members or elements") }

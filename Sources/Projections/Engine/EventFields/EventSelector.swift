@@ -27,6 +27,8 @@ public struct EventInput: Hashable, Sendable, CustomStringConvertible {
 
   /// The header in which a guard records who has sent an event.
   public static let callerHeader = "varve_caller"
+  /// The header in which a guard records a claim of the caller's token.
+  public static func header(ofClaim name: String) -> String { "varve_claim_\(name)" }
   /// The header in which a guard records the digest of the rows that a batch has changed.
   public static let digestHeader = "varve_digest"
   /// The headers that a guard adds after its handlers have run.
@@ -193,15 +195,19 @@ public struct EventSelector: Sendable, CustomStringConvertible {
           at: offset, "a new event does not have \(path) yet, so a replay would differ from the guard",
           hint: "use the values of @decide as parameters")
       }
-      if ![.value, .header, .decided(.unknown)].contains(path.root) { roots.append((path.root, offset)) }
+      if path.isOfCaller && !inputs.contains(where: \.isGuarded) {
+        throw SourceError(at: offset, "only a guard knows the caller", hint: "add `guarded` to @from")
+      }
+      if ![.value, .header, .decided(.unknown), .claims].contains(path.root) {
+        roots.append((path.root, offset))
+      }
       return try scope.type(of: path, written: written, at: offset)
     }
     try scanner.finish(usage: "@on TYPE, ... [from TOPIC] (PATH TYPE, ...)")
     var builtIn = scope.builtInFields(wildcards: signature.repeatedSteps.filter(\.isWildcard))
     if inputs.contains(where: \.isGuarded) {
       // The field is required, because NULL would pass every check that compares it.
-      let header = EventPath(root: .header, steps: [.member(EventInput.callerHeader)])
-      builtIn.append(Signature.Field(path: header, type: .text, name: "_caller"))
+      builtIn.append(.caller)
     }
     for (root, offset) in roots where !builtIn.contains(where: { $0.path.root == root }) {
       throw SourceError(
@@ -228,6 +234,12 @@ public struct EventSelector: Sendable, CustomStringConvertible {
 
   /// The parameters that the handler's statements may use.
   public var parameters: [Relation.Column] { signature.columns + builtInFields.map(\.column) }
+
+  /// The fields that come from the caller's token, as far as the signature lists them or some statements use them.
+  public func callerFields(usedBy statements: [CheckedStatement]) -> [Signature.Field] {
+    let used = Set(statements.flatMap(\.parameters).map(\.name))
+    return (signature.fields + builtInFields.filter { used.contains($0.name) }).filter(\.path.isOfCaller)
+  }
 
   /// Returns the selector with which a replay runs the handler as often as the guard has run it.
   ///
@@ -353,7 +365,7 @@ private struct FieldScope {
     case .decided: .json
     case .time: .timestamptz
     case .partition, .offset, .index: .integer
-    case .key, .header, .type, .topic, .id, .name: .text
+    case .key, .header, .type, .topic, .id, .name, .caller, .claims: .text
     }
   }
 

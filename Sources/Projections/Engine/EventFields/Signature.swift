@@ -13,6 +13,9 @@ public struct Signature: Hashable, Sendable, CustomStringConvertible {
     /// The default as it was written, without quotes.
     var defaultText: String?
 
+    /// The field `:_caller`, which needs no entry in a signature.
+    public static let caller = Field(path: EventPath(root: .caller), type: .text, name: "_caller")
+
     public var isRequired: Bool { !isOptional && defaultValue == nil }
     public var column: Relation.Column { Relation.Column(name, type.columnType, isNullable: isOptional) }
 
@@ -38,11 +41,15 @@ public struct Signature: Hashable, Sendable, CustomStringConvertible {
 
   // MARK: Queries
 
-  /// Parses the signature of a query, whose paths are the names of URL parameters.
+  /// The fields of a query that its client passes as parameters.
+  public var arguments: [Field] { fields.filter { !$0.path.isOfCaller } }
+
+  /// Parses the signature of a query, whose paths are the names of URL parameters, or come from the caller's token.
   public init(parsingQuery text: String) throws(SourceError) {
     var scanner = DirectiveScanner(text)
     self = try scanner.signature { path, _, offset throws(SourceError) in
-      guard path.description.isPlainName(allowing: "-") else {
+      if path.root == .caller { return .text }
+      guard path.root == .claims || path.description.isPlainName(allowing: "-") else {
         throw SourceError(
           at: offset, "the parameter of a query must be a plain name that begins with a letter")
       }
@@ -53,6 +60,7 @@ public struct Signature: Hashable, Sendable, CustomStringConvertible {
 
   /// Converts the arguments of a query, and returns them by their names in SQL.
   public func values(of arguments: [String: String]) throws(FieldError) -> [String: SQLValue] {
+    let fields = self.arguments
     let names = fields.map(\.path.defaultName)
     if let unknown = arguments.keys.filter({ !names.contains($0) }).min() {
       throw FieldError(

@@ -33,12 +33,15 @@ public struct AppendRequest: Codable, Sendable {
     public enum Code: String, CaseIterable, Codable, Sendable {
       case invalid = "invalid_request"
       case unauthenticated
+      case forbidden
       case wrongVersion = "wrong_version"
       case rejected
       case keyReused = "idempotency_key_reused"
       case erased
       case tooLarge = "too_large"
       case busy = "too_many_requests"
+      case overBudget = "over_budget"
+      case full
       case stopped
       /// The outcome is unknown: the events may or may not have been appended.
       case unavailable
@@ -68,7 +71,10 @@ public struct AppendRequest: Codable, Sendable {
   public let projection: String
   public let topic: String
   public let events: [Event]
-  public var caller: String?
+  public var caller: CallerIdentity?
+  /// Nil if the client may append to the topic itself. Any other client has a budget under this name, and does not learn the
+  /// versions of keys from refusals.
+  public var endUser: String?
   /// The idempotency key. It begins with the name of the client, so the keys of two clients never collide.
   public var idempotencyKey: String?
 

@@ -145,8 +145,22 @@ private final class CompiledTables: PublishedTables {
     return condition == .running ? publisher(of: table)?.condition ?? condition : condition
   }
 
-  func waitForChange(from version: TablesVersion, timeout: Duration) async {
-    _ = await reader.waitForChange(after: version.positions, timeout: timeout)
+  /// A built-in projection does not say which rows it writes, so every event counts.
+  private struct EventWatch: ResultWatch {
+    let reader: ViewReader
+    let start: TablesVersion
+
+    func isOutdated(at version: TablesVersion) -> Bool { version != start }
+
+    func waitForChange(timeout: Duration) async {
+      _ = await reader.waitForChange(after: start.positions, timeout: timeout)
+    }
+  }
+
+  func watch(_ statement: CheckedStatement, with arguments: [SQLValue], from version: TablesVersion)
+    -> any ResultWatch
+  {
+    EventWatch(reader: reader, start: version)
   }
 
   /// Returns a locator that accepts only a snapshot at the positions of the last published round. The topic

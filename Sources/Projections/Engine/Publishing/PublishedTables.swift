@@ -17,8 +17,13 @@ public protocol PublishedTables: Sendable {
   /// The condition of the tables in use, and also of a table's change topic if one is named. It runs no query.
   func condition(following table: String?) -> TablesCondition
 
-  /// Returns when the tables may have another version, or after the timeout.
-  func waitForChange(from version: TablesVersion, timeout: Duration) async
+  /// Begins to watch for commits that can change the result of a query. The query has to run afterwards.
+  ///
+  /// - Parameters:
+  ///   - arguments: the values of the statement's parameters.
+  ///   - version: the version for whose schema the statement was checked.
+  func watch(_ statement: CheckedStatement, with arguments: [SQLValue], from version: TablesVersion)
+    -> any ResultWatch
 
   /// Prepares to join later snapshots of a table with its change topic.
   func locator(of table: String, in changes: Partition) async throws -> SnapshotLocator
@@ -45,6 +50,15 @@ public protocol PublishedTables: Sendable {
     asOf end: ReplayEnd, into file: String, from earlier: [BuiltMoment],
     progress: @escaping @Sendable (ReplayProgress) -> Void
   ) async throws -> BuiltMoment
+}
+
+/// Tells whether the result of a query can have changed since the query ran.
+public protocol ResultWatch: Sendable {
+  /// False if the result is the same at a version that the tables have reached.
+  func isOutdated(at version: TablesVersion) -> Bool
+
+  /// Returns when the result may have changed, or after the timeout.
+  func waitForChange(timeout: Duration) async
 }
 
 /// The tables of a past moment, in a temporary SQLite file that no longer changes.
@@ -131,6 +145,14 @@ public struct PublishedSchema: Sendable {
     public var name: String
     public var signature: Signature
     public var statement: CheckedStatement
+
+    /// The parameters whose values come from the caller's token.
+    public var callerFields: [Signature.Field] {
+      let listed = signature.fields.filter(\.path.isOfCaller)
+      let isImplied = statement.parameters.contains { $0.name == Signature.Field.caller.name }
+      return isImplied && !listed.contains { $0.name == Signature.Field.caller.name }
+        ? listed + [.caller] : listed
+    }
 
     public init(_ name: String, _ signature: Signature, _ statement: CheckedStatement) {
       self.name = name

@@ -138,6 +138,8 @@ enum EventComments {
     varve.declarations.v1.ProjectionDeclared.accepts_changes True if the operator has accepted that the revision changes rows which a guard has acknowledged.
     varve.declarations.v1.ProjectionDeclared.erasure_id The proposed erasure whose events the revision leaves out, or 0.
     varve.declarations.v1.ProjectionDeclared.foreign_bounds The first offset and the end of each range of events that no guard has accepted. Without it, the range ends at guarded_from.
+    varve.declarations.v1.ProjectionDeclared.timeline_of_calls If the file has calls, the timeline of its topic. The first such revision of a topic allows calls on that timeline.
+    varve.declarations.v1.CallsResumed An operator has allowed calls on the timeline that a topic has begun with a restore. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped A projection was ended. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped.deletes_tables True if every node deletes its tables.
     varve.declarations.v1.ProjectionDropped.guarded_end The end of its guarded topic.

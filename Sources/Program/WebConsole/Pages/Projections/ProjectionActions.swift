@@ -124,7 +124,9 @@ enum ProjectionActions {
     let rejections = changes.rejections.map { Markup.notice(.warning, "\($0)") }
     let consent = Markup.notice(
       .warning, "The guard has acknowledged these rows, so you have to accept the changes.")
-    return "\(tables)\(rejections)\(Markup.when(changes.needsConsent, consent))"
+    let due = changes.dueRows.map { Markup.notice(.warning, "\($0), so you have to accept the changes.") }
+      .joined()
+    return "\(tables)\(rejections)\(due)\(Markup.when(changes.needsConsent && changes.due.isEmpty, consent))"
   }
 
   static let drop = Action("drop-projection", "Drop", DeclaredOperations.drop) { request, form in

@@ -27,6 +27,7 @@ enum ProjectionsPage {
     var table = Table<ProjectionState>("Projections")
     table.column("Name") {
       .link(.text($0.name), to: $0.link) + .when($0.declared == nil, " " + .tag("built in"))
+        + .when($0.declared?.guarded == true, " " + .tag("guarded"))
     }
     table.column("State") { $0.state }
     table.column("Reads") { $0.topicLinks }

@@ -1,5 +1,6 @@
 import AdminGateway
 import Core
+import DeclaredProjections
 import JSON
 import Node
 import Operations
@@ -75,11 +76,38 @@ enum StatusTabs {
       let link = projection.link.with("tab", "rejects")
       tiles.append(
         .tile("Rejected", "\(number: declared.rejected)", note: "events without effect", link: link))
+      if declared.guarded {
+        let count = declared.refused.values.reduce(0, +)
+        tiles.append(
+          .tile("Refused by the guard", "\(number: count)", note: "requests, since this node started"))
+      }
     }
     let storage = await request.part {
       try await Self.storage(of: projection, verification: verification, request)
     }
-    return .tiles(tiles) + .columns([partitions(of: projection) + unhandled(by: projection), storage])
+    let events = partitions(of: projection) + refusals(of: projection) + unhandled(by: projection)
+    return .tiles(tiles) + dueWork(of: projection) + .columns([events, storage])
+  }
+
+  private static func refusals(of projection: ProjectionState) -> Markup {
+    let causes = (projection.declared?.refused ?? [:]).sorted { ($1.value, $0.key) < ($0.value, $1.key) }
+    var table = Table<(key: String, value: Int64)>("The most frequent causes of refusals")
+    table.column("Rule or code", style: .code) { .text($0.key) }
+    table.column("Requests", style: .number) { "\(number: $0.value)" }
+    return .when(!causes.isEmpty, .panel("Refused requests", table.markup(Array(causes.prefix(20)))))
+  }
+
+  private static func dueWork(of projection: ProjectionState) -> Markup {
+    let statuses = projection.declared?.dueWork ?? []
+    var table = Table<DueStatus>("Timers and calls")
+    table.column("Event", style: .code) { .text($0.type) }
+    table.column("Kind") { .text($0.target.map { "call to \($0)" } ?? "timer") }
+    table.column("State") {
+      $0.warnings.isEmpty ? .state(.good, "on time") : .state(.warning, "needs attention")
+    }
+    table.column("Overdue rows", style: .number) { "\(number: $0.overdueRows)" }
+    table.column("Failed rows", style: .number) { "\(number: $0.failedRows)" }
+    return .when(!statuses.isEmpty, .panel("Timers and calls", table.markup(statuses)))
   }
 
   private static func rate(of topics: [String], _ request: PageCall) async throws -> Double {

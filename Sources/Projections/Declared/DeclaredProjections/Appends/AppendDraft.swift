@@ -14,13 +14,28 @@ struct AppendDraft {
     case settled(AppendRequest.Outcome)
   }
 
+  /// The limits that hold for a round.
+  struct Allowance {
+    /// True while the topic takes no records for lack of space.
+    var isFull = false
+    /// The bytes that the end users of the round may still append.
+    var budgets: [String: Int] = [:]
+  }
+
   static let versionHeader = "varve_version"
 
   let partition: PartitionID
   private(set) var records: [Record] = []
   /// The request of each record, and the record's place in that request.
   private(set) var origins: [(request: Int, event: Int)] = []
+  /// The first record of an end user that expects another version than its key has.
+  ///
+  /// Such a request is refused only after the rules have accepted it. The user could otherwise find the version of any key by guessing.
+  private(set) var firstOutdated: Int?
   private var verdicts: [Verdict] = []
+  private var allowance: Allowance
+  /// The names of the claims that handlers read.
+  private let claims: Set<String>
   /// The headers with decided values, by the index of the record.
   private var decided: [Int: ByteBuffer] = [:]
   private let input: EventInput
@@ -32,8 +47,11 @@ struct AppendDraft {
   private var receipts: [String: (receipt: Receipt, end: Int)] = [:]
 
   init(
-    _ partition: PartitionID, _ input: EventInput, at time: Int64, erased: [String: Int64], in log: EventLog
+    _ partition: PartitionID, _ input: EventInput, at time: Int64, erased: [String: Int64],
+    within allowance: Allowance, claims: Set<String>, in log: EventLog
   ) {
+    self.allowance = allowance
+    self.claims = claims
     self.erased = erased
     self.partition = partition
     self.input = input
@@ -42,6 +60,11 @@ struct AppendDraft {
   }
 
   var requestCount: Int { verdicts.count }
+
+  /// The size of the records of each request, by the index of the request.
+  var bytesByRequest: [Int: Int] {
+    Dictionary(zip(origins, records).lazy.map { ($0.request, $1.draftBytes) }, uniquingKeysWith: +)
+  }
 
   mutating func refuse(_ refusal: AppendRequest.Refusal) { verdicts.append(.settled(.refused(refusal))) }
 
@@ -60,6 +83,12 @@ struct AppendDraft {
       records[index].headers.append(RecordHeader(key: DecidedField.header, value: header))
       decided[index] = header
     }
+  }
+
+  /// Removes the claims that the guard has needed, and a replay does not need.
+  mutating func removeClaims(from record: Int, except kept: Set<String>) {
+    let removed = claims.subtracting(kept).map(EventInput.header(ofClaim:))
+    records[record].headers.removeAll { removed.contains($0.key) }
   }
 
   /// Completes a draft that has records.
@@ -83,6 +112,7 @@ struct AppendDraft {
     if !input.isGuarded, let index = request.events.firstIndex(where: { $0.version != nil }) {
       return refuse(.init(.invalid, "only the keys of a guarded topic have versions", event: index))
     }
+    if let refusal = charge(pending) { return refuse(refusal) }
     var reached: [KeyHistory: Int64] = [:]
     var numbers: [Int64] = []
     for (index, event) in request.events.enumerated() where input.isGuarded {
@@ -90,21 +120,27 @@ struct AppendDraft {
       let version =
         if let known = reached[key] ?? versions[key] { known } else { try await key.version(in: tables) }
       if let expected = event.version, expected != version {
-        return refuse(
-          .init(
-            .wrongVersion, "the key has version \(version), not \(expected)", event: index, version: version))
+        guard request.endUser != nil else {
+          return refuse(
+            .init(
+              .wrongVersion, "the key has version \(version), not \(expected)", event: index, version: version
+            ))
+        }
+        firstOutdated = firstOutdated ?? records.count + index
       }
       reached[key] = version + 1
       numbers.append(version + 1)
     }
     versions.merge(reached) { $1 }
+    let claims = request.caller?.claims(named: claims).sorted { $0.key < $1.key } ?? []
     for (index, event) in request.events.enumerated() {
       var record = Record(key: event.key, value: event.value, timestamp: time)
       func set(_ header: String?, _ text: String?) {
         if let header, let text { record.headers.append(RecordHeader(key: header, value: ByteBuffer(text))) }
       }
       set(input.typeHeader, event.type)
-      set(EventInput.callerHeader, request.caller)
+      set(EventInput.callerHeader, request.caller?.name)
+      for (name, text) in claims { set(EventInput.header(ofClaim: name), text) }
       set(Self.versionHeader, input.isGuarded ? String(numbers[index]) : nil)
       if var receipt = pending.receipt {
         if input.isGuarded { receipt.versions = [numbers[index]] }
@@ -120,6 +156,18 @@ struct AppendDraft {
       receipts[receipt.id] = (receipt, records.count)
     }
     verdicts.append(.accepted(end: records.count, versions: numbers, isRepeated: false))
+  }
+
+  /// A retry has been recognized before, so these refusals are definite: no attempt has appended the events.
+  private mutating func charge(_ pending: PendingAppend) -> AppendRequest.Refusal? {
+    if allowance.isFull { return .init(.full, "the node has no disk space for further events") }
+    guard let user = pending.request.endUser, let budget = allowance.budgets[user] else { return nil }
+    guard pending.bytes <= budget else {
+      return .init(
+        .overBudget, "the request needs \(pending.bytes) bytes, but its caller's budget has \(budget) left")
+    }
+    allowance.budgets[user] = budget - pending.bytes
+    return nil
   }
 
   private func repetition(of receipt: Receipt, in tables: TableReader) async throws(DatabaseError) -> Verdict?

@@ -65,20 +65,24 @@ final class Appender: @unchecked Sendable {
     }
     let empty = AppendDraft(
       partition, input, at: projection.context.time.wall.milliseconds,
-      erased: projection.context.history.withLock { $0.erasedReceipts }, in: log)
+      erased: projection.context.history.withLock { $0.erasedReceipts },
+      within: allowance(for: requests, in: partition), claims: applier.claims.all, in: log)
     // Events that are in the log count, even if the tables fail afterwards and have to apply them again.
     var outcomes: [AppendRequest.Outcome]?
+    var storedBytes: [Int: Int] = [:]
     defer {
       if let outcomes {
-        for outcome in outcomes where input.isGuarded {
-          if case .refused = outcome { counts.refused.increment() } else { counts.accepted.increment() }
-        }
+        charge(requests, outcomes, storedBytes)
+        if input.isGuarded { count(requests, outcomes) }
         respond(to: requests) { .success(outcomes[$0]) }
       }
     }
     do {
       if input.isGuarded {
-        try await applier.commit(requests, empty) { outcomes = try await append($0, at: $1) }
+        try await applier.commit(requests, empty, of: projection) { draft, offset in
+          outcomes = try await append(draft, at: offset)
+          storedBytes = draft.bytesByRequest
+        }
       } else {
         var draft = empty
         try await applier.store.write(orThrow: { $0 as any Error }) { tables in
@@ -103,6 +107,49 @@ final class Appender: @unchecked Sendable {
     } catch {
       if outcomes == nil { refuse(.unavailable, "the tables cannot be written now") }
       throw error
+    }
+  }
+
+  private func allowance(for requests: [PendingAppend], in partition: PartitionID) -> AppendDraft.Allowance {
+    let now = projection.context.time.monotonic
+    // A topic that has been deleted fails the append itself.
+    var allowance = AppendDraft.Allowance(isFull: (try? log.partition(partition).shortage()) != nil)
+    projection.budgets.withLock { budgets in
+      for case let user? in requests.map(\.request.endUser) {
+        allowance.budgets[user] = budgets.remainingBytes(of: user, at: now)
+      }
+    }
+    return allowance
+  }
+
+  /// A request that the rules refuse has cost time too, so it counts.
+  ///
+  /// - Parameter storedBytes: the size of each accepted request with its claims and decided values, by its index.
+  private func charge(
+    _ requests: [PendingAppend], _ outcomes: [AppendRequest.Outcome], _ storedBytes: [Int: Int]
+  ) {
+    let now = projection.context.time.monotonic
+    for (index, pending) in requests.enumerated() {
+      guard let user = pending.request.endUser else { continue }
+      let bytes = max(pending.bytes, storedBytes[index] ?? 0)
+      switch outcomes[index] {
+      case .appended(_, _, _, isRepeated: true): continue
+      case .refused(let refusal) where [.overBudget, .full, .busy].contains(refusal.code): continue
+      default: projection.budgets.withLock { $0.charge(bytes, to: user, at: now) }
+      }
+    }
+  }
+
+  private func count(_ requests: [PendingAppend], _ outcomes: [AppendRequest.Outcome]) {
+    for (pending, outcome) in zip(requests, outcomes) {
+      guard case .refused(let refusal) = outcome else {
+        counts.accepted.increment()
+        continue
+      }
+      // A timer that was cancelled at the last moment, or that comes again in a later round, is nobody's mistake.
+      if refusal.constraint == DueWork.isDueCheck || pending.isOfNode && refusal.code == .busy { continue }
+      counts.refused.increment()
+      projection.counts.refusals.withLock { $0[refusal.constraint ?? refusal.code.rawValue, default: 0] += 1 }
     }
   }
 

@@ -61,31 +61,43 @@ extension DeclarationRegistry {
           .invalid, "the topic \(name) belongs to another program; produce the events in Kafka")
       }
       guard let projection = ProjectionName(request.projection).flatMap({ self[$0] }) else { return nil }
-      let (failure, salt) = projection.state.withLock { ($0.live.failure, $0.entry.latest.event.receiptSalt) }
-      if failure is ProjectionFailure || failure is DeclaredProjectionError {
-        throw AppendRequest.Refusal(.stopped, "the projection \(projection.name) has stopped")
-      }
-      let topic = try context.log.topic(name)
-      let partition = try request.partition(in: topic)
-      let share = try request.share(of: topic.settings)
-      let receipt = Receipt(of: request, salt: salt)
-      let span = Span.beginCommit(to: partition, through: projection.name, under: Provenance.current.trace)
-      defer { span.end() }
-      let result = await suspend {
-        projection.appends.add(
-          PendingAppend(
-            request: request, receipt: receipt, partition: partition, share: share, trace: span.context,
-            waiter: $0))
-      }
-      switch result {
-      case .success(.refused(let refusal)): span.add(["varve.refusal": .string(refusal.code.rawValue)])
-      case .success: break
-      case .failure: span.fail("unavailable")
-      }
-      return try result.get()
+      return try await projection.append(request, to: name, isOfNode: false)
     } catch let refusal as AppendRequest.Refusal {
       return .refused(refusal)
     }
+  }
+}
+
+extension DeclaredProjection {
+  /// Queues a request for the next round, and waits for the outcome. It throws a refusal that needs no round.
+  ///
+  /// - Parameter isOfNode: true for the event of a timer or a call.
+  func append(_ request: AppendRequest, to topicName: TopicName, isOfNode: Bool) async throws -> AppendRequest
+    .Outcome?
+  {
+    let (failure, salt) = state.withLock { ($0.live.failure, $0.entry.latest.event.receiptSalt) }
+    if failure is ProjectionFailure || failure is DeclaredProjectionError {
+      throw AppendRequest.Refusal(.stopped, "the projection \(name) has stopped")
+    }
+    let topic = try context.log.topic(topicName)
+    let partition = try request.partition(in: topic)
+    let bytes = try request.bytes(within: topic.settings)
+    let share = Double(RecordBatchHeader.byteCount + bytes) / Double(topic.settings.batchBytesMaximum)
+    let span = Span.beginCommit(to: partition, through: name, under: Provenance.current.trace)
+    defer { span.end() }
+    let result = await suspend {
+      appends.add(
+        PendingAppend(
+          request: request, isOfNode: isOfNode, receipt: Receipt(of: request, salt: salt),
+          partition: partition,
+          bytes: bytes, share: share, trace: span.context, waiter: $0))
+    }
+    switch result {
+    case .success(.refused(let refusal)): span.add(["varve.refusal": .string(refusal.code.rawValue)])
+    case .success: break
+    case .failure: span.fail("unavailable")
+    }
+    return try result.get()
   }
 }
 
@@ -100,9 +112,9 @@ extension AppendRequest {
   }
 
   /// A request that the log would refuse must not take the other requests of its batch with it.
-  fileprivate func share(of settings: TopicSettings) throws(Refusal) -> Double {
+  fileprivate func bytes(within settings: TopicSettings) throws(Refusal) -> Int {
     let sizes = events.map { event -> Int in
-      let headers = (event.type.map { 256 + $0.utf8.count } ?? 0) + (caller?.utf8.count ?? 0)
+      let headers = (event.type.map { 256 + $0.utf8.count } ?? 0) + (caller?.name.utf8.count ?? 0)
       // The room for a trace is always counted, so that sampling cannot decide whether an event fits.
       return 192 + 16 + TraceParent.byteCount + event.key.count + (event.value?.count ?? 0) + headers
     }
@@ -111,10 +123,10 @@ extension AppendRequest {
       throw Refusal(
         .tooLarge, "an event with its headers has at most \(settings.recordBytesMaximum) bytes", event: index)
     }
-    let share = Double(sizes.reduce(RecordBatchHeader.byteCount, +)) / Double(settings.batchBytesMaximum)
-    if share > 0.5 {
+    let bytes = sizes.reduce(0, +)
+    if RecordBatchHeader.byteCount + bytes > settings.batchBytesMaximum / 2 {
       throw Refusal(.tooLarge, "the events of a request have at most \(settings.batchBytesMaximum / 2) bytes")
     }
-    return share
+    return bytes
   }
 }

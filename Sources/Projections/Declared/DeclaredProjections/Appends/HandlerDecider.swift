@@ -181,6 +181,9 @@ final class HandlerDecider {
     let failed = steps.joined().first { $0.statement == writer.failedStatement }
     guard case .requirement(let name)? = failed?.kind else { return .init(.rejected, "\(error)") }
     let cause = error == .rejected(.requirement) ? "" : ": \(error)"
+    if name == DueWork.isDoneCheck && cause.isEmpty {
+      return .init(.rejected, "the handlers neither delete the due row nor move its time", constraint: name)
+    }
     return .init(.rejected, "the event does not meet the requirement \(name)\(cause)", constraint: name)
   }
 }

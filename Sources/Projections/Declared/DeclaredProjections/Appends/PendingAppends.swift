@@ -8,8 +8,12 @@ import Runtime
 /// A request whose client waits for the outcome.
 struct PendingAppend: Sendable {
   let request: AppendRequest
+  /// True for the event of a timer or a call.
+  let isOfNode: Bool
   let receipt: Receipt?
   let partition: PartitionID
+  /// An upper bound of the size of the records, without claims and decided values.
+  let bytes: Int
   /// The part of the topic's largest batch that the records take, at most a half.
   let share: Double
   let trace: TraceParent?
@@ -37,13 +41,17 @@ final class PendingAppends: Sendable {
   var isEmpty: Bool { state.withLock { $0.queue.isEmpty } }
 
   func add(_ pending: PendingAppend) {
-    let key = ByteBuffer(pending.request.caller ?? "")
+    // The timers and calls together take turns like one caller. No name of a caller has a line break.
+    let key = ByteBuffer(
+      pending.isOfNode ? "\n" : pending.request.caller?.name ?? pending.request.endUser ?? "")
     let (result, wasWatched, wake) = state.withLock { state in
       state.hasArrivals = true
       return (state.queue.add(pending, key: key), exchange(&state.isWatched, with: true), state.wake.take())
     }
     if result != .queued {
-      pending.waiter.resume(returning: .success(.refused(.init(.busy, "too many appends are waiting"))))
+      pending.waiter.resume(
+        returning: .success(
+          .refused(.init(.busy, "too many appends are waiting, so this one was not carried out"))))
     }
     if !wasWatched { loop.spawn { await self.watch() } }
     wake?()

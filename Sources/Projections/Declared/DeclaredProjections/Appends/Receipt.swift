@@ -62,7 +62,7 @@ package struct Receipt: Equatable, Sendable {
     return (receipt, lines.count > 1 ? Array(lines.dropFirst()) : nil)
   }
 
-  private static func digest(_ parts: [ByteBuffer?]) -> String {
+  static func digest(_ parts: [ByteBuffer?]) -> String {
     var bytes = ByteBuffer(capacity: 256)
     for part in parts {
       bytes.append(bigEndian: Int32(part?.count ?? -1))

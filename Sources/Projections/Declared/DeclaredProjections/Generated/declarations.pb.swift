@@ -66,6 +66,9 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   /// The first offset and the end of each range of events that no guard has accepted. Without it, the range ends at guarded_from.
   var foreignBounds: [Int64] = []
 
+  /// If the file has calls, the timeline of its topic. The first such revision of a topic allows calls on that timeline.
+  var timelineOfCalls: UInt32 = 0
+
   private var _guardedFrom: Int64?
 
   init() {}
@@ -89,6 +92,29 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .plain(16, .bool, MemoryLayout<Self>.offset(of: \.acceptsChanges)),
     .plain(17, .int64, MemoryLayout<Self>.offset(of: \.erasureID)),
     .packed(18, .int64, MemoryLayout<Self>.offset(of: \.foreignBounds)),
+    .plain(19, .uint32, MemoryLayout<Self>.offset(of: \.timelineOfCalls)),
+  ])
+}
+
+/// An operator has allowed calls on the timeline that a topic has begun with a restore. Stored in the topic varve.declarations.
+struct Varve_Declarations_V1_CallsResumed: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  var projection: String = ""
+
+  var topicID: String = ""
+
+  var timeline: UInt32 = 0
+
+  var actor: String = ""
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.declarations.v1.CallsResumed", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.topicID)),
+    .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.timeline)),
+    .plain(4, .string, MemoryLayout<Self>.offset(of: \.actor)),
   ])
 }
 

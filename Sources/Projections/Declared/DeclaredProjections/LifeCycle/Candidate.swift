@@ -244,7 +244,8 @@ struct Candidate: Sendable {
     var isEqual = false
     defer { tables.changedKeys.withLock { $0 = isEqual ? ChangedKeys.none : nil } }
     let comparison = RowComparison(
-      old: live.declaration, new: tables.declaration, isErasure: revision.event.erasureID != 0)
+      old: live.declaration, new: tables.declaration, isErasure: revision.event.erasureID != 0,
+      time: context.time.wall.milliseconds)
     let changes = try await context.models.read(
       live.generation, on: tables.store.loop, allowsLongQueries: true
     ) { old in

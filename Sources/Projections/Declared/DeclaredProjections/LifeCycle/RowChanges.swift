@@ -36,8 +36,17 @@ public struct RowChanges: Codable, Sendable {
   /// The number of events that only the new tables reject, and the position and cause of the first such event.
   public fileprivate(set) var rejected = 0
   public fileprivate(set) var firstRejected: String?
-  /// True if the changes concern what a guard has acknowledged.
+  /// The number of rows that would become due at once, by timer or call.
+  public internal(set) var due: [String: Int] = [:]
+  /// True if the changes concern what a guard has acknowledged, or make rows due.
   public internal(set) var needsConsent = false
+
+  /// The rows that would become due, in words.
+  public var dueRows: [String] {
+    due.sorted { $0.key < $1.key }.map { "\($0.value.counted("row")) of \($0.key) would be due at once" }
+  }
+
+  init(projection: String) { self.projection = projection }
 
   /// The number of rejected events in words; nil if there is no such event.
   public var rejections: String? {
@@ -45,7 +54,9 @@ public struct RowChanges: Codable, Sendable {
   }
 
   /// The changes in words. It has no value of a row, so it may be stored where no erasure reaches.
-  var summary: String { (tables.map(\.summary) + [rejections].compactMap { $0 }).joined(separator: "; ") }
+  var summary: String {
+    (tables.map(\.summary) + [rejections].compactMap { $0 } + dueRows).joined(separator: "; ")
+  }
 }
 
 /// The keys of the rows that tables have written since they were last compared.
@@ -89,6 +100,8 @@ struct RowComparison {
   let new: Declaration
   /// True if the new tables leave out erased events, whose rows are meant to go.
   let isErasure: Bool
+  /// The present, in milliseconds since 1970.
+  let time: Int64
 
   /// Compares a snapshot of the old tables with the new tables, which nothing may write meanwhile.
   ///
@@ -118,8 +131,24 @@ struct RowComparison {
       }
     }
     if changed.hasRejections { try await compareRejections(before, after, into: &changes) }
-    changes.needsConsent = old.guardedTopic != nil && (changes.needsConsent || changes.rejected > 0)
+    if isErasure { changes.due = try await newlyDue(before, after) }
+    changes.needsConsent =
+      old.guardedTopic != nil && (changes.needsConsent || changes.rejected > 0 || !changes.due.isEmpty)
     return changes
+  }
+
+  /// An erased row may have held back a timer or a call, as the row of a user who wants no mail does.
+  private func newlyDue(_ before: TableReader, _ after: Store) async throws -> [String: Int] {
+    let time = time
+    var counts: [String: Int] = [:]
+    for work in new.dueWork where old.dueWork.contains(where: { $0.fingerprint == work.fingerprint }) {
+      let later = try await after.read { tables throws(DatabaseError) in
+        try await work.count(dueAt: time, in: tables)
+      }
+      let added = try await later - work.count(dueAt: time, in: before)
+      if added > 0 { counts[work.label] = added }
+    }
+    return counts
   }
 
   /// The changes if there are no tables in use.

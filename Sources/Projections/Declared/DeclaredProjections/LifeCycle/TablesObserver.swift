@@ -83,7 +83,7 @@ struct TablesObserver: Sendable {
     }
     if let old, old.generation == generation {
       let new = try await old.store.state()
-      if isUsable(new) { try old.recordCommit(new) }
+      if isUsable(new) { try await old.recordObserved(new) }
       return !isSetBack(new)
     }
     let tables = try await OpenGeneration(generation, creating: nil, isObserved: true, context) {

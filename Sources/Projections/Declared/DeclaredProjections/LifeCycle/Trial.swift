@@ -49,7 +49,9 @@ struct Trial: Sendable {
     guard let live, !live.isDamaged else { return nil }
     // Most events are replayed first, so that the snapshot of the tables in use is brief.
     try await advance(store, notBeyond: live.state.positions)
-    let comparison = RowComparison(old: live.declaration, new: declaration, isErasure: erasure != nil)
+    let comparison = RowComparison(
+      old: live.declaration, new: declaration, isErasure: erasure != nil, time: context.time.wall.milliseconds
+    )
     return try await context.models.read(live.generation, on: store.loop, allowsLongQueries: true) { old in
       try await advance(store, notBeyond: old.positions())
       return try await comparison.changes(from: old, to: store)

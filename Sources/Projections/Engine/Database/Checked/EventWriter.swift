@@ -63,6 +63,10 @@ public final class EventWriter {
   /// True if the changes were dropped because they exceeded `WriteLimits.changeBytesMaximum`.
   public private(set) var hasDroppedChanges = false
   public private(set) var changedRows = 0
+  /// The tables in which the transaction has changed rows, including rows that were rolled back.
+  public var changedTables: Set<String> {
+    Set(zip(statements, hasChangedRows).compactMap { $1 ? $0.checked.write?.table : nil })
+  }
   /// The number of updates that have found no row.
   public private(set) var unmatchedUpdates = 0
   /// The wrapping sum of the hashes of the changed rows, while `hashesRows` is set. Only SQLite computes it.
@@ -83,6 +87,8 @@ public final class EventWriter {
   private var fence: SQLiteFence?
   private var postgres: PostgresConnection?
   private var prepared: [SQLiteStatement?]
+  /// By the index of the statement.
+  private var hasChangedRows: [Bool] = []
   private var event = 0
   /// The statements that were sent to PostgreSQL and have no result yet.
   private var pending: ArraySlice<(event: Int, statement: Int)> = []
@@ -115,6 +121,7 @@ public final class EventWriter {
     precondition(sqlite == nil && postgres == nil, "a writer serves one transaction at a time")
     changes = []
     hasDroppedChanges = false
+    hasChangedRows = Array(repeating: false, count: statements.count)
     restore(Totals())
     switch tables.writer.session {
     case .sqlite(let connection): try await write(to: connection, body)
@@ -278,6 +285,7 @@ public final class EventWriter {
     if statements[current.statement].checked.write == nil { return try endQuery() }
     rowsOfEvent += rows
     changedRows += rows
+    if rows > 0 { hasChangedRows[current.statement] = true }
     if rowsOfEvent > limits.rowsPerEventMaximum { throw .rejected(.tooManyRows) }
     if let rowFailure { throw rowFailure }
     if rows == 0 && statements[current.statement].checked.write?.kind == .update { unmatchedUpdates += 1 }
