@@ -245,7 +245,7 @@ extension NodeConfiguration {
     secrets["sync.blobs.secret_key"] = sync.blobs.secretKey
     for (name, bridge) in bridges { secrets["bridges.\(name.text).password"] = bridge.cluster.password }
     for (name, target) in projections.targets {
-      for (key, secret) in [("url", target.url), ("secret", target.secret), ("token", target.token)] {
+      for (key, secret) in [("url", target.url), ("secret", target.secret)] {
         secrets["projections.targets.\(name.text).\(key)"] = secret
       }
     }

@@ -14,7 +14,6 @@ import TLS
 package struct TargetConfiguration: ConfigurationSection {
   var url: Secret?
   var secret: Secret?
-  var token: Secret?
   var timeout = Duration.seconds(15)
 
   package init() {}
@@ -24,7 +23,6 @@ package struct TargetConfiguration: ConfigurationSection {
     section.key(
       "secret", \.secret, .secret(bytes: 1...256),
       "Key for the signatures of Standard Webhooks: whsec_ and 24 to 64 bytes in base64.")
-    section.key("token", \.token, .secret(bytes: 1...4096), "Bearer token, for a target that needs one.")
     section.key(
       "timeout", \.timeout, .duration(.milliseconds(100) ... .seconds(600)),
       "Time limit of a call, with its response.")
@@ -46,9 +44,6 @@ package struct TargetConfiguration: ConfigurationSection {
       throw CommandFailure(
         .configuration, "\(section).secret must be \(prefix) and 24 to 64 bytes in base64",
         hint: "`echo \(prefix)$(openssl rand -base64 32)` generates one")
-    }
-    guard token?.isBearerToken ?? true else {
-      throw CommandFailure(.configuration, "\(section).token must be printable ASCII without spaces")
     }
     return (address, SecretBytes(copying: key.readable))
   }
@@ -105,7 +100,6 @@ struct Webhook: CallTarget {
     request.fields.append("webhook-id", id)
     request.fields.append("webhook-timestamp", seconds)
     request.fields.append("webhook-signature", "v1,\(signature)")
-    if let token = configuration.token { request.fields.append("authorization", "Bearer \(token.reveal())") }
     return request
   }
 }

@@ -77,7 +77,9 @@ import Testing
       principal.subject = "carol"
       $0.access = LogAccess()
       $0.access.add(principal)
-      $0.verifyToken = { _ in .init(subject: "carol", expires: hasExpired ? 1 : 1 << 40) }
+      $0.verifyToken = { _ in
+        .init(subject: "carol", expires: hasExpired ? 1 : 1 << 40, claims: ByteBuffer("{}"))
+      }
     } _: { node in
       try await node.createTopic("t")
       try await node.connect { client in
