@@ -21,6 +21,23 @@ import Testing
     }
   }
 
+  /// A write first stores the writes of the file's other handles.
+  @Test func aWriteSucceedsWhileAnotherHandleIsClosed() async throws {
+    try await NodeFixture.with { node in
+      try await node.withClient { client in
+        let first = try await client.createAndOpen(
+          NewNode(.file, mode: 0o644), as: ByteBuffer("log"), in: .root, [.write, .append], as: .root)
+        let second = try await client.open(first.attributes.inode, [.read, .write, .append], as: .root)
+        try await client.write(ByteBuffer("a"), to: first.handle, at: 0)
+        node.model.delayFlush {
+          await #expect(throws: Never.self) { try await client.close(first.handle) }
+        }
+        try await client.write(ByteBuffer("b"), to: second.handle, at: 0)
+        #expect(try await client.read(second.handle, at: 0, count: 10) == ByteBuffer("ab"))
+      }
+    }
+  }
+
   @Test(arguments: 1...UInt64(TestLength.isLong ? 6 : 2))
   func behavesLikeTheModelAcrossCrashes(_ seed: UInt64) async throws {
     try await NodeFixture.with { node in

@@ -131,7 +131,7 @@ extension RemoteFileSystem {
     guard file.mode.contains(.write) else { throw FileOperationError(.badDescriptor) }
     if try await gather(bytes, to: file, at: offset) { return }
     // Writes through several handles would not be repeated in their order.
-    for other in files.writers(of: file.inode) where other !== file { try await store(other) }
+    for other in files.writers(of: file.inode) where other !== file { try await storeKeptWrites(of: other) }
     var remaining = bytes
     var offset = offset
     while !remaining.isEmpty {
@@ -271,7 +271,7 @@ extension RemoteFileSystem {
   {
     let original = try files.file(source)
     let file = try files.file(handle)
-    for other in files.writers(of: file.inode) where other !== file { try await store(other) }
+    for other in files.writers(of: file.inode) where other !== file { try await storeKeptWrites(of: other) }
     let writes = file.doneWrites
     return try await perform { attempt throws(CallError) in
       var request = Wormfs_ShareRequest()
@@ -330,6 +330,13 @@ extension RemoteFileSystem {
     file.drop { writes.contains($0) }
   }
 
+  /// Stores the writes of a handle that the caller does not own. Its owner may store the writes and close the handle meanwhile.
+  private func storeKeptWrites(of file: RemoteFile) async throws(FileOperationError) {
+    do { try await store(file) } catch {
+      if file.hasWrites || error.number != .stale { throw error }
+    }
+  }
+
   /// Stores kept writes until the task is cancelled. The longer they wait, the likelier others change the file.
   func storeRegularly(on loop: EventLoop) async {
     await PeriodicJob("files-kept-writes", every: configuration.keptTime, time: loop.time, on: loop).run {
@@ -352,13 +359,13 @@ extension RemoteFileSystem {
     async throws(FileOperationError)
   {
     for writer in files.writers(of: inode) where size != 0 || !writer.hasOnlyTruncation {
-      try await store(writer)
+      try await storeKeptWrites(of: writer)
     }
   }
 
   /// Stores what was written, or leaves the error to the file's next flush.
   func storeOrLose(_ file: RemoteFile) async {
-    do { try await store(file) } catch {
+    do { try await storeKeptWrites(of: file) } catch {
       if error.number != .interrupted { file.lose(error) }
     }
   }
