@@ -71,12 +71,26 @@ public struct AppendRequest: Codable, Sendable {
   public let projection: String
   public let topic: String
   public let events: [Event]
-  public var caller: CallerIdentity?
+  /// The parts of `caller` travel apart, because nodes of 0.1.0 send and expect only its name.
+  private var callerName: String?
+  private var claims: ByteBuffer?
   /// Nil if the client may append to the topic itself. Any other client has a budget under this name, and does not learn the
   /// versions of keys from refusals.
   public var endUser: String?
   /// The idempotency key. It begins with the name of the client, so the keys of two clients never collide.
   public var idempotencyKey: String?
+
+  private enum CodingKeys: String, CodingKey {
+    case projection, topic, events, callerName = "caller", claims, endUser, idempotencyKey
+  }
+
+  public var caller: CallerIdentity? {
+    get { callerName.map { CallerIdentity($0, claims: claims) } }
+    set {
+      callerName = newValue?.name
+      claims = newValue?.claims
+    }
+  }
 
   public init(_ events: [Event], to topic: String, of projection: String) {
     self.events = events

@@ -4,11 +4,11 @@ public import EventFields
 import JSON
 
 /// The facts about a client that the rules and queries of a projection may trust.
-public struct CallerIdentity: Codable, Sendable {
+public struct CallerIdentity: Sendable {
   /// The value of `:_caller`.
   public let name: String
   /// The verified claims of a provider's token, as a JSON object.
-  private let claims: ByteBuffer?
+  let claims: ByteBuffer?
 
   public init(_ name: String, claims: ByteBuffer? = nil) {
     self.name = name
