@@ -22,7 +22,6 @@ final class CrashingFileSystem: FileOperations {
     var isCrashing = false
     var losesTruncations = false
     var loss: Loss?
-    var beforeFlush: (@Sendable () async -> Void)?
   }
 
   enum Loss: CaseIterable { case request, response }
@@ -64,9 +63,6 @@ final class CrashingFileSystem: FileOperations {
     get { state.withLock { $0.loss } }
     set { state.withLock { $0.loss = newValue } }
   }
-
-  /// Lets the next flush wait for `body`.
-  func delayFlush(by body: @escaping @Sendable () async -> Void) { state.withLock { $0.beforeFlush = body } }
 
   private func change<Output>(_ body: () async throws(FileOperationError) -> Output)
     async throws(FileOperationError) -> Output
@@ -164,7 +160,6 @@ final class CrashingFileSystem: FileOperations {
   func settleWrites() {}
 
   func flush(_ handle: FileHandle) async throws(FileOperationError) {
-    await state.withLock { $0.beforeFlush.take() }?()
     try await model.flush(handle)
     store(state.withLock { $0.inodes[handle] })
   }

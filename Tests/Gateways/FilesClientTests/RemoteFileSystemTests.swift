@@ -29,8 +29,13 @@ import Testing
           NewNode(.file, mode: 0o644), as: ByteBuffer("log"), in: .root, [.write, .append], as: .root)
         let second = try await client.open(first.attributes.inode, [.read, .write, .append], as: .root)
         try await client.write(ByteBuffer("a"), to: first.handle, at: 0)
-        node.model.delayFlush {
-          await #expect(throws: Never.self) { try await client.close(first.handle) }
+        let hook = node.model.model.hook
+        hook.withLock {
+          $0 = { step in
+            guard step == .flush else { return }
+            hook.withLock { $0 = nil }
+            await #expect(throws: Never.self) { try await client.close(first.handle) }
+          }
         }
         try await client.write(ByteBuffer("b"), to: second.handle, at: 0)
         #expect(try await client.read(second.handle, at: 0, count: 10) == ByteBuffer("ab"))

@@ -18,7 +18,7 @@ public import Runtime
 /// It keeps no policies: `user.wormfs.policy` is an attribute like others.
 public final class ModelFileSystem: FileOperations {
   /// The operations before which a test can act or wait.
-  public enum Step: Sendable { case open, write, setAttributes, lock, unlock, close }
+  public enum Step: Sendable { case open, write, flush, setAttributes, lock, unlock, close }
 
   public typealias Hook = @Sendable (Step) async -> Void
 
@@ -373,6 +373,7 @@ extension ModelFileSystem {
   public func settleWrites() {}
 
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {
+    await begin(.flush)
     try perform { state throws(FileOperationError) in _ = try state.opened(handle) }
   }
 
