@@ -89,7 +89,7 @@ public struct Corruption: Hashable, Sendable {
   public let position: Int
   public let expected: String
   public let found: String
-  /// True if the partition heals from its other copies.
+  /// True if other nodes have copies of the partition.
   var isReplicated = false
   /// The offsets of which healing has found no intact copy.
   public internal(set) var missing: Range<Int64>?
@@ -108,14 +108,15 @@ public struct Corruption: Hashable, Sendable {
 extension Corruption: CustomStringConvertible {
   public var description: String {
     let finding = "\(partition) is damaged: \(segment) at \(position): expected \(expected), found \(found)"
-    if let missing {
-      return
-        "\(finding); no node that responds has an intact copy of the offsets \(missing.lowerBound) to \(missing.upperBound - 1). "
-        + "Start the other nodes, or see \"A damaged log\" in docs/operating/cluster.md"
+    let repair = "with the node stopped, `\(repairCommand)` shows what is lost and keeps all other records"
+    guard let missing else {
+      return "\(finding); " + (isReplicated ? "the node fetches these records from another copy" : repair)
     }
+    let offsets = "the offsets \(missing.lowerBound) to \(missing.upperBound - 1)"
     return isReplicated
-      ? "\(finding); the node fetches these records from another copy"
-      : "\(finding); with the node stopped, `\(repairCommand)` shows what is lost and keeps all other records"
+      ? "\(finding); no node that responds has an intact copy of \(offsets). "
+        + "Start the other nodes, or see \"A damaged log\" in docs/operating/cluster.md"
+      : "\(finding); the backup has not supplied \(offsets). Check that the backup can be read; otherwise, \(repair)"
   }
 }
 

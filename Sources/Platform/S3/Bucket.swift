@@ -143,11 +143,12 @@ extension Bucket {
   ///
   /// - Parameter next: the continuation token of the previous page.
   public func list(
-    prefix: String = "", from next: String? = nil, maximum: Int = 1000
+    prefix: String = "", delimiter: String? = nil, from next: String? = nil, maximum: Int = 1000
   ) async throws(ObjectStorageError) -> ObjectListing {
     var request = BucketRequest(
       .get,
       query: [("list-type", "2"), ("encoding-type", "url"), ("max-keys", "\(maximum)"), ("prefix", prefix)])
+    if let delimiter { request.query.append(("delimiter", delimiter)) }
     if let next { request.query.append(("continuation-token", next)) }
     guard let listing = ObjectListing(try await document(request)) else {
       throw malformed(request, "not a bucket listing")

@@ -38,6 +38,8 @@ public struct ObjectSummary: Hashable, Sendable {
 public struct ObjectListing: Hashable, Sendable {
   /// Sorted by key.
   public var objects: [ObjectSummary] = []
+  /// The keys that a delimiter has cut short, each with the delimiter at its end.
+  public var prefixes: [String] = []
   /// The continuation token of the next page.
   public var next: String?
 
@@ -58,6 +60,10 @@ extension ObjectListing {
         ObjectSummary(
           key: key, bytes: bytes, tag: ObjectETag(entry["ETag"]),
           modified: Timestamp(rfc3339: entry["LastModified"])))
+    }
+    for entry in document.all("CommonPrefixes") {
+      guard let prefix = Self.key(entry["Prefix"], isEscaped) else { return nil }
+      prefixes.append(prefix)
     }
     guard document["IsTruncated"] == "true" else { return }
     next = document["NextContinuationToken"]

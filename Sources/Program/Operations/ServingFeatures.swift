@@ -3,9 +3,9 @@ package import Node
 
 extension Features {
   /// The features of `varve serve`. The admin port is first, so that operators can see what a slow start or stop is waiting for.
-  /// Operations are admitted when all services have started.
+  /// Shipping precedes all that appends to the log. Operations are admitted when all services have started.
   package static let ofServer: [any NodeFeature.Type] =
-    [AdminFeature.self] + ofNode + [BackupFeature.self, OperationsFeature.self, HandoverFeature.self]
+    [AdminFeature.self] + ofNode.flatMap { $0 == SettingsFeature.self ? [ShippingFeature.self, $0] : [$0] } + [BackupFeature.self, OperationsFeature.self, HandoverFeature.self]
 
   /// The features that reports list even while they are off.
   static let all = ofServer.filter { $0.roles.contains(.single) }

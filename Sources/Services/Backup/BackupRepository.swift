@@ -23,11 +23,9 @@ package struct BackupObserver: Sendable {
 }
 
 extension BackupObserver {
-  private static let stallMinutes = 15
-
-  /// Cancels `body` once it has reported no progress for `stallMinutes`. A limit on the whole time would fit no size of data.
+  /// Cancels `body` once it has reported no progress for some minutes. A limit on the whole time would fit no size of data.
   package func withDeadline<Output: Sendable>(
-    _ time: any TimeSource, _ body: @escaping @Sendable (BackupObserver) async throws -> Output
+    _ time: any TimeSource, stallMinutes: Int = 15, _ body: @escaping @Sendable (BackupObserver) async throws -> Output
   ) async throws -> Output {
     let progress = LockedValue(time.monotonic)
     let beat: @Sendable () -> Void = { progress.withLock { $0 = time.monotonic } }
@@ -45,10 +43,10 @@ extension BackupObserver {
       group.addTask { try await body(watched) }
       group.addTask {
         try await waitWhile {
-          progress.withLock { time.monotonic.since($0) } < .seconds(60 * Self.stallMinutes)
+          progress.withLock { time.monotonic.since($0) } < .seconds(60 * stallMinutes)
         }
         throw CommandFailure(
-          .inputOutput, "the backup has made no progress for \(Self.stallMinutes) minutes",
+          .inputOutput, "the backup has made no progress for \(stallMinutes.counted("minute"))",
           hint: "check its location and the node's disks")
       }
       defer { group.cancelAll() }
@@ -63,13 +61,14 @@ package struct BackupDamage: Error, CustomStringConvertible {
   package let description: String
 }
 
-/// The backups of one node, cluster or volume server. Each is a manifest that lists all its entries, and they share their packs.
+/// The backups of one node, cluster or volume server. A *point* is a manifest that lists all its entries, and points share their packs.
+/// *Increments* continue the log of a node from point to point.
 package struct BackupRepository: Sendable {
   static let manifestFolder = "backups"
   static let packFolder = "packs"
   /// A pack ends with the length of its list of entries, and a checksum.
   private static let trailerBytes = 8
-  private static let packBytesMaximum = 1 << 30
+  static let packBytesMaximum = 1 << 30
   /// Pieces that are read at the same time, which hides the latency of a bucket.
   private static let readsMaximum = 8
 
@@ -78,6 +77,7 @@ package struct BackupRepository: Sendable {
   let loop: EventLoop
   let pool: BlockingPool
   package let observer: BackupObserver
+  var cache: IncrementCache?
 
   package init(
     _ store: any BackupStore, _ codec: BackupCodec, on loop: EventLoop, pool: BlockingPool,
@@ -93,9 +93,9 @@ package struct BackupRepository: Sendable {
   package var location: String { store.location }
 
   package static func path(_ id: BackupID) -> String { "\(manifestFolder)/\(id)" }
-  static func path(_ id: PackID) -> String { "\(packFolder)/\(id)" }
+  static func path(_ id: PackID) -> String { id.isIncrement ? IncrementFile.path(of: id.number) : "\(packFolder)/\(id)" }
 
-  private func damage(_ path: String, _ problem: String) -> BackupDamage {
+  func damage(_ path: String, _ problem: String) -> BackupDamage {
     BackupDamage(description: "\(location)/\(path) \(problem)")
   }
 
@@ -153,9 +153,9 @@ package struct BackupRepository: Sendable {
     hasPacks(of: manifest, among: try await packs())
   }
 
-  private func hasPacks(of manifest: Manifest, among sizes: [PackID: Int]) -> Bool {
+  func hasPacks(of manifest: Manifest, among sizes: [PackID: Int]) -> Bool {
     for entry in manifest.entries {
-      for piece in entry.pieces where piece.end > sizes[piece.pack] ?? 0 {
+      for piece in entry.pieces where !piece.pack.isIncrement && piece.end > sizes[piece.pack] ?? 0 {
         observer.warn(
           damage(Self.path(piece.pack), "is missing or truncated, so the backup \(manifest.id) is incomplete")
             .description)
@@ -189,11 +189,11 @@ package struct BackupRepository: Sendable {
 
   private func read(_ piece: Piece, of key: BackupEntry.Key) async throws -> ByteBuffer {
     let path = Self.path(piece.pack)
-    let range = piece.offset..<piece.end
     let content: ByteBuffer
-    do { content = try await store.read(path, range) } catch {
+    do { content = try await stored(piece) } catch {
       let isMissing = (error as? FileError)?.isNotFound ?? (error as? ObjectStorageError)?.isNotFound ?? false
-      if !isMissing, try await packs()[piece.pack] ?? 0 >= range.upperBound { throw error }
+      let sizes = isMissing ? [:] : try await store.list(FilePath(path).parent.string)
+      if sizes[FilePath(path).name] ?? 0 >= piece.end { throw error }
       throw damage(path, "is missing or truncated, and with it the \(key)")
     }
     guard let opened = try await pool.blocking({ open(content, as: piece, of: key) }) else {
@@ -202,9 +202,19 @@ package struct BackupRepository: Sendable {
     return opened
   }
 
+  private func stored(_ piece: Piece) async throws -> ByteBuffer {
+    let range = piece.offset..<piece.end
+    if piece.pack.isIncrement, let cache,
+      let block = try await pool.blocking({ try cache.read(range, of: piece.pack.number) })
+    {
+      return block
+    }
+    return try await store.read(Self.path(piece.pack), range)
+  }
+
   /// Returns nil for a damaged piece. The kind of damage makes no difference to an operator.
   private func open(_ block: ByteBuffer, as piece: Piece, of key: BackupEntry.Key) -> ByteBuffer? {
-    let label = Piece.label(of: key, digest: piece.digest)
+    let label = Piece.label(of: key, in: piece.pack, digest: piece.digest)
     guard let content = try? codec.open(block, in: piece.pack.backup, label: label, bytesMaximum: piece.bytes)
     else { return nil }
     return (content.count, Piece.digest(of: content)) == (piece.bytes, piece.digest) ? content : nil
@@ -302,46 +312,6 @@ package struct BackupRepository: Sendable {
     }
   }
 
-  // MARK: Pruning
-
-  /// Removes the backups before the newest `count` complete ones, and the packs that only they need.
-  ///
-  /// It takes no lock. A running backup refers only to the packs of the newest manifest and to later ones, and all these stay.
-  package func prune(keeping count: Int) async throws -> (backups: [BackupID], bytes: Int) {
-    precondition(count > 0, "a backup is kept")
-    var older = try await requireBackups()
-    let newest = older[older.count - 1]
-    var needed = Set<PackID>()
-    var kept = 0
-    let sizes = try await packs()
-    while kept < count, let id = older.popLast() {
-      observer.heartbeat()
-      guard let manifest = try await intactManifest(of: id) else {
-        // A newer release may be able to read it, and it may refer to any pack up to its own.
-        needed.formUnion(sizes.keys.filter { $0.backup <= id })
-        continue
-      }
-      needed.formUnion(manifest.packs)
-      if manifest.omissions.isEmpty && hasPacks(of: manifest, among: sizes) { kept += 1 }
-    }
-    // The manifests go first, so that every backup that is listed can be restored.
-    for id in older {
-      try await store.remove(Self.path(id))
-      observer.heartbeat()
-    }
-    var freed = 0
-    for folder in [Self.manifestFolder, Self.packFolder] {
-      for (name, bytes) in try await store.list(folder) {
-        guard let writer = BackupID(name.prefix(newest.description.count)), writer < newest,
-          name.hasSuffix(DirectoryStore.partialSuffix) || PackID(name).map(needed.contains) == false
-        else { continue }
-        try await store.remove("\(folder)/\(name)")
-        freed += bytes
-        observer.heartbeat()
-      }
-    }
-    return (older, freed)
-  }
 }
 
 /// Polls a condition on a thread of its own, which neither a call that hangs nor the work of a backup can delay.

@@ -78,10 +78,12 @@ package struct BackupSchedule: Sendable {
     last.flatMap { $0.time <= now + Self.clockTolerance ? $0.time : nil }
   }
 
-  package func isDue(at now: Int64) -> Bool {
+  /// - Parameter isWanted: true if the increments lack something that only a new backup can supply.
+  package func isDue(at now: Int64, isWanted: Bool = false) -> Bool {
     guard let duty else { return false }
-    if let failure, abs(now - failure.time) < min(duty.interval, Self.retryInterval) { return false }
-    return lastTime(at: now).map { abs(now - $0) >= duty.interval } ?? true
+    let pause = min(duty.interval, Self.retryInterval)
+    if let failure, abs(now - failure.time) < pause { return false }
+    return lastTime(at: now).map { abs(now - $0) >= (isWanted ? pause : duty.interval) } ?? true
   }
 
   package func problem(at now: Int64) -> String? {

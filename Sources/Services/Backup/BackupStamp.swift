@@ -3,7 +3,7 @@ import CommandLine
 /// The place of a backup in the history of its data.
 package struct BackupStamp: Sendable {
   /// The lost cluster may have had elections after its last backup. `varve recover` skips as many epochs.
-  private static let skippedEpochs: Int32 = 1000
+  static let skippedEpochs: Int32 = 1000
   /// Four years, so that a wrong clock does not use up the epochs.
   private static let ageSecondsMaximum: Int64 = 1 << 27
 

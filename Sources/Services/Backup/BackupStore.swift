@@ -10,10 +10,18 @@ package protocol BackupStore: Sendable {
 
   /// Returns the sizes of the files in a folder by their names. A missing folder has none.
   func list(_ folder: String) async throws -> [String: Int]
+  /// Returns the names of the folders in a folder.
+  func folders(in folder: String) async throws -> [String]
   func read(_ path: String, _ range: Range<Int>) async throws -> ByteBuffer
   /// On return the file is durable.
   func write(_ parts: [ByteBuffer], to path: String) async throws
+  /// Like `write`, but returns false if the file exists.
+  ///
+  /// - Parameter sibling: a folder without which a directory is taken for the empty mount point of the location.
+  func create(_ parts: [ByteBuffer], at path: String, beside sibling: String) async throws -> Bool
   func remove(_ path: String) async throws
+  /// Removes a folder if it is empty.
+  func removeFolder(_ path: String) async throws
 }
 
 package struct DirectoryStore: BackupStore {
@@ -65,6 +73,10 @@ package struct DirectoryStore: BackupStore {
     }
   }
 
+  package func folders(in folder: String) async throws -> [String] {
+    try await call { try files.exists(root / folder) ? files.list(root / folder).map(\.name) : [] }
+  }
+
   package func read(_ path: String, _ range: Range<Int>) async throws -> ByteBuffer {
     try await call { try files.open(root / path, .read).contents(in: range) }
   }
@@ -73,16 +85,44 @@ package struct DirectoryStore: BackupStore {
     try await call {
       let partial = root / (path + Self.partialSuffix)
       try files.createDirectories(partial.parent)
-      do { try fill(partial, with: parts) } catch {
-        // It would keep a full disk full. If it cannot be removed, pruning does that later.
-        try? files.remove(partial)
-        throw error
-      }
+      try fill(partial, with: parts)
       try files.renameDurably(partial, to: root / path)
     }
   }
 
+  package func create(_ parts: [ByteBuffer], at path: String, beside sibling: String) async throws -> Bool {
+    try await call {
+      let target = root / path
+      let partial = root / "\(path).\(UUID.random())\(Self.partialSuffix)"
+      _ = try files.status(of: root / sibling)
+      if try !files.exists(target.parent) { try files.createDirectories(target.parent) }
+      try fill(partial, with: parts)
+      let isNew = try name(partial, as: target)
+      if try files.exists(partial) { try files.remove(partial) }
+      try files.syncDirectory(target.parent)
+      return isNew
+    }
+  }
+
+  /// Gives a file a name, unless another file has that name.
+  private func name(_ file: FilePath, as target: FilePath) throws -> Bool {
+    do throws(FileError) { try files.link(file, to: target) } catch {
+      if try files.exists(target) { return false }
+      // Some file systems have no hard links. There, two nodes that write at the same instant can both succeed.
+      try files.rename(file, to: target)
+    }
+    return true
+  }
+
   private func fill(_ path: FilePath, with parts: [ByteBuffer]) throws {
+    do { try writeAndSync(parts, to: path) } catch {
+      // The file would keep a full disk full. If it cannot be removed, pruning does that later.
+      try? files.remove(path)
+      throw error
+    }
+  }
+
+  private func writeAndSync(_ parts: [ByteBuffer], to path: FilePath) throws {
     let file = try files.open(path, [.write, .create, .truncate])
     if let busy, try files.status(of: busy).device == file.status().device {
       try Self.writeInSteps(parts, to: file)
@@ -110,6 +150,10 @@ package struct DirectoryStore: BackupStore {
   package func remove(_ path: String) async throws {
     try await call { try files.removeDurably(root / path) }
   }
+
+  package func removeFolder(_ path: String) async throws {
+    try await call { if try files.list(root / path).isEmpty { try files.removeDirectory(root / path) } }
+  }
 }
 
 package struct BucketStore: BackupStore {
@@ -128,14 +172,23 @@ package struct BucketStore: BackupStore {
 
   package func list(_ folder: String) async throws -> [String: Int] {
     let start = "\(prefix)\(folder)/"
-    var sizes = [String: Int]()
-    var next = String?.none
+    let objects = try await pages(from: start).flatMap(\.objects)
+    return Dictionary(objects.map { (String($0.key.dropFirst(start.count)), $0.bytes) }) { first, _ in first }
+  }
+
+  package func folders(in folder: String) async throws -> [String] {
+    let start = "\(prefix)\(folder)/"
+    return try await pages(from: start, delimiter: "/").flatMap(\.prefixes).map {
+      String($0.dropFirst(start.count).dropLast())
+    }
+  }
+
+  private func pages(from start: String, delimiter: String? = nil) async throws -> [ObjectListing] {
+    var pages: [ObjectListing] = []
     repeat {
-      let page = try await bucket.list(prefix: start, from: next)
-      for object in page.objects { sizes[String(object.key.dropFirst(start.count))] = object.bytes }
-      next = page.next
-    } while next != nil
-    return sizes
+      pages.append(try await bucket.list(prefix: start, delimiter: delimiter, from: pages.last?.next))
+    } while pages.last?.next != nil
+    return pages
   }
 
   package func read(_ path: String, _ range: Range<Int>) async throws -> ByteBuffer {
@@ -147,7 +200,18 @@ package struct BucketStore: BackupStore {
     _ = try await bucket.put(ByteBuffer(joining: parts), as: prefix + path)
   }
 
+  package func create(_ parts: [ByteBuffer], at path: String, beside sibling: String) async throws -> Bool {
+    do { _ = try await bucket.put(ByteBuffer(joining: parts), as: prefix + path, isNew: true) } catch {
+      guard error.alreadyExists else { throw error }
+      return false
+    }
+    return true
+  }
+
   package func remove(_ path: String) async throws { try await bucket.remove(prefix + path) }
+
+  /// A bucket has no folders.
+  package func removeFolder(_ path: String) async throws {}
 }
 
 extension BlockingPool {
@@ -183,7 +247,7 @@ extension BlockingPool {
 }
 
 extension File {
-  func contents(in range: Range<Int>) throws -> ByteBuffer {
+  package func contents(in range: Range<Int>) throws -> ByteBuffer {
     var bytes = ByteBuffer(capacity: range.count)
     try read(exactly: range.count, into: &bytes, at: range.lowerBound)
     return bytes

@@ -3,7 +3,7 @@ package import Core
 package import Disk
 package import Runtime
 
-/// Writes one backup. It reads only the entries whose version has changed since the last one, and stores only their changed pieces.
+/// Writes one point, which is a backup that stands on its own. It reads only the entries whose version has changed since the last one, and stores only their changed pieces.
 ///
 /// The manifest is written last, so an interrupted backup does not exist. The next one takes over its packs.
 package final class BackupWriter {
@@ -14,8 +14,8 @@ package final class BackupWriter {
     package var isFull = false
     /// The location must have this backup or a later one. An empty mount point would otherwise pass for a new location.
     package var predecessor: BackupID?
-    /// The timeline that the newest backup must have, so that a restored copy does not displace the backups of its original.
-    package var timeline: Int32?
+    /// The lineage of the newest state in the location, if the new point continues its log.
+    package var lineage: BackupID?
     /// If the last backup has another stamp, its records and tables may have erased data, and their packs are not used again.
     package var erasureStamp: Int64 = 0
     package var packBytes = 16 << 20
@@ -26,7 +26,6 @@ package final class BackupWriter {
   /// Packs that are being written while the next one fills.
   private static let uploadsMaximum = 2
   private static let entriesPerPackMaximum = 16_384
-  private static let omissionsMaximum = 100
   /// Below this size sealing a piece costs less than the way to another thread.
   private static let sealInPlaceBytes = 32 << 10
 
@@ -60,13 +59,16 @@ package final class BackupWriter {
       )
     }
     // Pruning relies on the order of the names, also after the clock was set back.
-    let latest = (backups + packs.keys.map(\.backup)).max()?.milliseconds ?? 0
+    let (increment, nextIncrement) = try await repository.lastIncrement()
+    let latest = (backups + packs.keys.map(\.backup) + [increment?.id].compactMap(\.self)).max()?.milliseconds ?? 0
     let now = time.wall.milliseconds
     var manifest = Manifest(
       id: BackupID(milliseconds: max(now, latest + 1)), source: source)
     manifest.time = now
     manifest.origins = origins
     manifest.erasureStamp = options.erasureStamp
+    manifest.lineage = options.lineage ?? manifest.id
+    manifest.nextIncrement = nextIncrement
     let writer = BackupWriter(manifest, after: backups, in: repository, options, time: time)
     do {
       try await writer.loadPredecessor(packs)
@@ -97,9 +99,7 @@ package final class BackupWriter {
       guard let last = try await repository.intactManifest(of: id) else { continue }
       // Otherwise a new, empty node would prune the backups from which it should have been restored.
       guard last.origins.isEmpty || !Set(last.origins).isDisjoint(with: manifest.origins) else {
-        throw CommandFailure(
-          .data, "\(repository.location) has the backups of other data",
-          hint: "restore from there first, or give these backups a location of their own")
+        throw Continuity.otherData(at: repository.location)
       }
       // Otherwise pruning would remove the only backups of a directory that was left out or is not mounted.
       guard manifest.source != .volumes || options.isFull || Set(last.origins).isSubset(of: manifest.origins)
@@ -109,11 +109,8 @@ package final class BackupWriter {
           hint:
             "mount all directories, and name each with --volumes; if the server has given one up, add --full")
       }
-      if let timeline = options.timeline, timeline != last.timeline {
-        throw CommandFailure(
-          .data, "a restore lies between this node and the newest backup in \(repository.location)",
-          hint: "if this node is the one in use, run `varve backup create` once, and the schedule goes on")
-      }
+      // All increments may have been pruned, and their numbers must not be taken again.
+      manifest.nextIncrement = max(manifest.nextIncrement, last.nextIncrement)
       erasureStamp = last.erasureStamp
       if id == predecessors.last { entries = last.entries }
       break
@@ -207,10 +204,11 @@ package final class BackupWriter {
   private func seal(_ content: ByteBuffer, of key: BackupEntry.Key, unless known: UInt64?) async throws -> (
     UInt64, ByteBuffer?
   ) {
-    let work: @Sendable () throws -> (UInt64, ByteBuffer?) = { [codec = repository.codec, id = manifest.id] in
+    let work: @Sendable () throws -> (UInt64, ByteBuffer?) = { [codec = repository.codec, packID] in
       let digest = Piece.digest(of: content)
       if digest == known { return (digest, nil) }
-      return (digest, try codec.seal(content, in: id, label: Piece.label(of: key, digest: digest)))
+      let label = Piece.label(of: key, in: packID, digest: digest)
+      return (digest, try codec.seal(content, in: packID.backup, label: label))
     }
     if content.count < Self.sealInPlaceBytes { return try work() }
     return try await repository.pool.blocking(work)
@@ -244,13 +242,6 @@ package final class BackupWriter {
         check(content)
         return content
       }
-    }
-  }
-
-  /// Records that something could not be read. One damaged file must not keep all others from being backed up.
-  package func omit(_ sentence: String) {
-    if manifest.omissions.count < Self.omissionsMaximum && manifest.omissions.last != sentence {
-      manifest.omissions.append(sentence)
     }
   }
 

@@ -32,15 +32,21 @@ package struct BackupID: Hashable, Comparable, Sendable, CustomStringConvertible
   package static func < (left: Self, right: Self) -> Bool { left.milliseconds < right.milliseconds }
 }
 
-/// The name of a pack, which is a file with pieces of many entries. It never changes once it is written.
+/// The name of a file with pieces of many entries, which is a pack or an increment. It never changes once it is written.
 package struct PackID: Hashable, Comparable, Sendable, CustomStringConvertible {
   /// The backup that wrote it. Later ones may refer to it too.
   let backup: BackupID
   let number: Int
+  private(set) var isIncrement = false
 
   package init(backup: BackupID, number: Int) {
     self.backup = backup
     self.number = number
+  }
+
+  init(increment number: Int, id: BackupID) {
+    self.init(backup: id, number: number)
+    isIncrement = true
   }
 
   init?(_ name: String) {
@@ -61,7 +67,7 @@ package struct PackID: Hashable, Comparable, Sendable, CustomStringConvertible {
 package struct Piece: Hashable, Sendable {
   package static let bytesMaximum = 1 << 20
 
-  let pack: PackID
+  var pack: PackID
   let offset: Int
   /// The length in the pack, after compression and encryption.
   let storedBytes: Int
@@ -70,8 +76,9 @@ package struct Piece: Hashable, Sendable {
 
   var end: Int { offset + storedBytes }
 
-  static func label(of key: BackupEntry.Key, digest: UInt64) -> ByteBuffer {
-    var label = ByteBuffer(key.name)
+  /// The label of a piece in an increment has no name, because a `BackupChain` joins the entries of many increments.
+  static func label(of key: BackupEntry.Key, in pack: PackID, digest: UInt64) -> ByteBuffer {
+    var label = ByteBuffer(pack.isIncrement ? "" : key.name)
     label.append(key.kind.rawValue)
     label.append(bigEndian: digest)
     return label
@@ -114,7 +121,7 @@ package struct BackupEntry: Hashable, Sendable {
   package var bytes: Int { pieces.reduce(0) { $0 + $1.bytes } }
 }
 
-/// The list of all that a backup contains. docs/reference/formats/backup.md describes its bytes.
+/// The list of all that a point contains, or of all that an increment adds. docs/reference/formats/backup.md describes its bytes.
 package struct Manifest: Hashable, Sendable {
   package enum Source: UInt8, Sendable {
     case node = 1
@@ -125,8 +132,9 @@ package struct Manifest: Hashable, Sendable {
   package static let bytesMaximum = 2 << 30
   /// The epochs that follow must not overflow.
   private static let epochMaximum = Int64(Int32.max / 2)
+  private static let omissionsMaximum = 100
 
-  package let id: BackupID
+  package internal(set) var id: BackupID
   package var source: Source
   /// The clock at its beginning, in milliseconds since 1970.
   package var time: Int64
@@ -135,7 +143,7 @@ package struct Manifest: Hashable, Sendable {
   /// See `BackupWriter.Options.erasureStamp`.
   var erasureStamp: Int64 = 0
   /// With these, the topics can be restored even if their list is damaged.
-  var topicNames: [UUID: TopicName] = [:]
+  package var topicNames: [UUID: TopicName] = [:]
   /// The IDs of the timelines of the topics.
   package var timelines: [UUID: Int64] = [:]
   package var epoch: Int32 = 0
@@ -153,11 +161,59 @@ package struct Manifest: Hashable, Sendable {
   package var omissions: [String] = []
   package var partitions: [PartitionCut.Extent] = []
   package var entries: [BackupEntry] = []
+  /// The first point of the unbroken history to which this state belongs. A restore or a repair begins another lineage.
+  package var lineage: BackupID
+  /// The point itself; for an increment, the newest point that its writer knew.
+  package var point: BackupID
+  /// The number of the first increment that may continue this state.
+  package var nextIncrement = 0
+  /// False for an increment whose partitions have not yet reached the ends that they had at one instant.
+  package var isCut = true
+  /// The digest of the last record of `varve.moments`, or 0. A log that was set back and has grown again has another record there.
+  package var momentDigest: UInt64 = 0
+  /// For the partitions whose events name content that has not been shipped, the offset before which all content has been.
+  package var contentEnds: [LogMoment.Key: Int64] = [:]
 
   package init(id: BackupID, source: Source) {
     self.id = id
     self.source = source
     time = id.milliseconds
+    lineage = id
+    point = id
+  }
+
+  package func end(of partition: LogMoment.Key) -> Int64? { partitions.first { $0.key == partition }?.end }
+
+  /// The entries with records, by the `folder` of their partition and in the order of their offsets.
+  var segments: [String: [(base: Int64, entry: BackupEntry)]] {
+    var segments: [String: [(base: Int64, entry: BackupEntry)]] = [:]
+    for entry in entries where entry.key.kind == .segment {
+      let name = entry.key.name.utf8
+      guard let slash = name.lastIndex(of: UInt8(ascii: "/")),
+        let base = Int64(Substring(name[name.index(after: slash)...])), base >= 0
+      else { continue }
+      segments[String(Substring(name[..<slash])), default: []].append((base, entry))
+    }
+    return segments
+  }
+
+  /// Records that something could not be read. One damaged file must not keep all others from being backed up.
+  package mutating func omit(_ sentence: String) {
+    if omissions.count < Self.omissionsMaximum && omissions.last != sentence { omissions.append(sentence) }
+  }
+
+  /// Sets the fields that identify the topics of a cut and their history.
+  package mutating func describe(_ log: EventLog, _ cuts: [PartitionCut]) throws(LogError) {
+    guard let leaderEpoch = log.topicList.leaderEpoch else { throw .notLeader }
+    epoch = leaderEpoch
+    timeline = log.restoreEpoch
+    topicNames = [:]
+    timelines = [:]
+    for cut in cuts where cut.key.index == 0 && cut.key.topicID != RestoredLog.topicListID {
+      topicNames[cut.key.topicID] = cut.partition.id.topic
+      timelines[cut.key.topicID] = log.topic(id: cut.key.topicID).map { Int64($0.timeline.id.value) }
+    }
+    origins = topicNames.keys.map { "\($0)" }.sorted()
   }
 
   package func entries(of kind: BackupEntry.Kind) -> [BackupEntry] { entries.filter { $0.key.kind == kind } }
@@ -203,13 +259,20 @@ package struct Manifest: Hashable, Sendable {
       string($0.key.description)
       numbers($0.value)
     }
-    numbers(erasureStamp)
+    numbers(erasureStamp, lineage.milliseconds, point.milliseconds, Int64(nextIncrement), isCut ? 1 : 0)
+    bytes.append(varint: momentDigest)
+    list(contentEnds.sorted { ("\($0.key.topicID)", $0.key.index) < ("\($1.key.topicID)", $1.key.index) }) {
+      string($0.key.topicID.description)
+      numbers(Int64($0.key.index), $0.value)
+    }
     return bytes
   }
 
   package init(parsing bytes: ByteBuffer) throws {
     var fields = Fields(rest: bytes)
     id = try fields.backup()
+    lineage = id
+    point = id
     source = try fields.code()
     time = try fields.number(upTo: BackupID.millisecondsMaximum)
     timeline = Int32(try fields.number(upTo: Self.epochMaximum))
@@ -229,8 +292,24 @@ package struct Manifest: Hashable, Sendable {
       timelines[id] = timeline
     }
     erasureStamp = try fields.number()
+    // The manifests of release 0.1.0 end here.
+    if fields.rest.isEmpty { return }
+    lineage = try fields.backup()
+    point = try fields.backup()
+    nextIncrement = Int(try fields.number(upTo: 999_999_999_999))
+    isCut = try fields.number(upTo: 1) == 1
+    momentDigest = try fields.varint()
+    for (id, index, end) in try fields.list({ (try $0.topicID(), try $0.number(), try $0.number()) }) {
+      contentEnds[LogMoment.Key(id, Int(index))] = end
+    }
     guard fields.rest.isEmpty else { throw FormatError("it has bytes after its end") }
   }
+}
+
+extension PartitionCut.Extent {
+  var folder: String { "\(topicID)/\(index)" }
+
+  func segment(at base: Int64) -> BackupEntry.Key { BackupEntry.Key(.segment, "\(folder)/\(base)") }
 }
 
 struct FormatError: Error, CustomStringConvertible {

@@ -14,15 +14,15 @@ package struct RestoreMoment: Sendable {
   package let completeUntil: Int64
   private let last: Manifest
   /// A line for each partition with records before the cut that no backup has, because its topic was deleted.
-  private var gaps: [String] = []
+  package private(set) var gaps: [String] = []
 
   /// - Parameter time: in milliseconds since 1970.
   init(at time: Int64, in source: RestoreSource) async throws {
     let last = source.last
     guard time <= last.time else {
       throw CommandFailure(
-        .data, "that moment is after the backup \(last.id), which lacks what was written in between",
-        hint: "make a newer backup, or leave out --as-of to restore all that this backup has")
+        .data, "that moment is after the backup, whose last change is from \(BackupID(milliseconds: last.time).time)",
+        hint: "leave out --as-of to restore all that the backup has, or make a newer backup")
     }
     let recorded = try await Self.recordedCuts(in: source)
     var found = recorded.moment(at: time, now: last.time)

@@ -1,79 +1,120 @@
 import CommandLine
 import Core
 package import Disk
+import Glibc
 import Runtime
 
-/// The backups from which a restore reads.
+/// The states of a backup from which a restore reads. A state is a point, or a point with some of its increments.
 ///
 /// For a moment these are the two around it. The later one has the records up to the moment, and the earlier one has what was deleted,
 /// overwritten or compacted between them.
 package struct RestoreSource: Sendable {
-  package let repository: BackupRepository
+  package private(set) var repository: BackupRepository
   /// One or two, the earlier first.
-  package private(set) var manifests: [Manifest]
+  package private(set) var manifests: [Manifest] = []
   /// Nil for all that the backup has.
   package private(set) var moment: RestoreMoment?
   /// The leader epoch of the restored log.
-  package let epoch: Int32
+  package private(set) var epoch: Int32 = 0
+  /// The reason why the newest increments cannot be restored.
+  package private(set) var obstacle: String?
   private let acceptsLoss: Bool
   private let lossCount = LockedValue(0)
 
-  /// - Parameter backup: nil for the newest one, or for those around the moment.
+  /// - Parameter backup: a point; nil for the newest state, or for the states around the moment.
   package init(
     from repository: BackupRepository, backup: BackupID? = nil, moment: Int64? = nil,
     acceptsLoss: Bool = false
   )
     async throws
   {
-    let all = try await repository.requireBackups()
-    let newest = all[all.count - 1]
+    self.repository = repository
+    self.repository.cache = IncrementCache(in: .temporaryDirectory)
+    self.acceptsLoss = acceptsLoss
+    let points = try await repository.requireBackups()
     let now = SystemTime().wall.milliseconds
-    let warn = repository.observer.warn
-    var chosen = (earlier: BackupID?.none, later: backup ?? newest)
-    var stamps: [BackupStamp] = []
-    if let moment, backup == nil {
-      for id in all {
-        if let manifest = try await repository.intactManifest(of: id) { stamps.append(BackupStamp(manifest)) }
-      }
-      // Otherwise the moment needs the newest backup, whose damage is reported below.
-      if stamps.last?.id == newest || stamps.contains(where: { $0.time >= moment }) {
-        chosen = try BackupStamp.around(moment, in: stamps, warn: warn)
-      }
-    } else if chosen.later != newest, let latest = try await repository.intactManifest(of: newest) {
-      stamps = [BackupStamp(latest)]
+    if let moment {
+      manifests = try await states(around: moment, among: backup.map { [$0] } ?? points)
+    } else if let backup {
+      manifests = [try await repository.manifest(of: backup)]
+    } else {
+      manifests = [try await newestState(among: points)]
     }
-    let last = try await repository.manifest(of: chosen.later)
-    var manifests = [last]
-    if let id = chosen.earlier { manifests.insert(try await repository.manifest(of: id), at: 0) }
     if moment != nil, last.time > now {
-      warn(
+      repository.observer.warn(
         "the time of the backup \(last.id) is in the future, so it may lack records from before that moment")
     }
-    // It is counted from the newest backup, so that a later restore gets a higher one whichever backup it takes.
-    let latest = stamps.last ?? BackupStamp(last)
+    // It is counted from the newest point, so that a later restore gets a higher one whichever state it takes.
+    let newest = points[points.count - 1]
+    var latest = BackupStamp(last)
+    if newest != last.id, let point = try await repository.intactManifest(of: newest) { latest = BackupStamp(point) }
     epoch = latest.epoch(restoredAt: now) + max(0, last.epoch - latest.epoch)
-    self.repository = repository
-    self.manifests = manifests
-    self.acceptsLoss = acceptsLoss
     if let moment { self.moment = try await RestoreMoment(at: moment, in: self) }
   }
 
-  /// Adds the last complete backup, since a backup from after a loss lacks just what is needed.
-  package func withLastCompleteBackup() async throws -> RestoreSource {
-    var source = self
-    for id in try await repository.backups().reversed() where id < last.id && !last.omissions.isEmpty {
-      guard let manifest = try await repository.intactManifest(of: id), manifest.omissions.isEmpty else {
-        continue
-      }
-      source.manifests = [manifest, last]
+  /// The source for a node that has kept its log: the newest state, and the last complete state before it, since a backup from after a
+  /// loss lacks just what is needed.
+  ///
+  /// - Parameter backup: a point to use instead of the newest point.
+  package init(allCopiesIn repository: BackupRepository, from backup: BackupID? = nil) async throws {
+    self.repository = repository
+    acceptsLoss = true
+    if let backup { _ = try await repository.manifest(of: backup) }
+    let points = try await repository.requireBackups().filter { $0 <= backup ?? $0 }
+    manifests = [try await newestState(among: points)]
+    for id in points.reversed() where id < last.point && !last.omissions.isEmpty {
+      guard let point = try await repository.intactManifest(of: id), point.omissions.isEmpty else { continue }
+      manifests.insert(try await repository.follow(point).last, at: 0)
       break
     }
-    return source
+  }
+
+  /// The increments after an earlier point can take the place of a damaged point.
+  private mutating func newestState(among points: [BackupID]) async throws -> Manifest {
+    var damaged: (id: BackupID, damage: BackupDamage)?
+    for id in points.reversed() {
+      do {
+        let reach = try await repository.follow(try await repository.manifest(of: id))
+        if let damaged, reach.last.id < damaged.id { break }
+        if let damaged { repository.observer.warn("\(damaged.damage); the backup \(id) and its increments are read instead") }
+        obstacle = reach.obstacle
+        return reach.last
+      } catch let damage as BackupDamage {
+        damaged = damaged ?? (id, damage)
+      }
+    }
+    guard let damaged else { preconditionFailure("there is a point") }
+    throw damaged.damage
+  }
+
+  private func states(around moment: Int64, among points: [BackupID]) async throws -> [Manifest] {
+    var stamps: [BackupStamp] = []
+    for id in points {
+      if let manifest = try await repository.intactManifest(of: id) { stamps.append(BackupStamp(manifest)) }
+    }
+    var reach: BackupRepository.Reach?
+    if let base = stamps.last(where: { $0.time <= moment }) {
+      reach = try await repository.follow(try await repository.manifest(of: base.id), upTo: moment)
+    }
+    if let reach, let earlier = reach.earlier { return [earlier, reach.last] }
+    // No increment has reached the moment, so the next point has to supply the rest.
+    guard stamps.contains(where: { $0.time >= moment }) else {
+      if let obstacle = reach?.obstacle { throw BackupDamage(description: obstacle) }
+      // This reports the damage of the newest point, if the moment needs that point.
+      let newest = try await repository.manifest(of: points[points.count - 1])
+      return [reach?.last ?? newest]
+    }
+    let chosen = try BackupStamp.around(moment, in: stamps, warn: repository.observer.warn)
+    let later = try await repository.manifest(of: chosen.later)
+    guard let id = chosen.earlier else { return [later] }
+    if let reach, reach.last.point == id { return [reach.last, later] }
+    return [try await repository.manifest(of: id), later]
   }
 
   /// A restore calls this before it changes anything.
   package func loseOmissions() throws {
     for omission in last.omissions { try lose("what the backup could not read: \(omission)") }
+    if let obstacle { try lose("the changes after \(BackupID(milliseconds: last.time).time): \(obstacle)") }
   }
 
   package func requireNoLosses() throws {
@@ -85,9 +126,9 @@ package struct RestoreSource: Sendable {
   package var last: Manifest { manifests[manifests.count - 1] }
   package var losses: Int { lossCount.withLock { $0 } }
 
-  /// The entries of a kind by their names, those of the later backup first.
+  /// The entries of a kind by their names, the newest first.
   package func entries(of kind: BackupEntry.Kind) -> [String: [BackupEntry]] {
-    Dictionary(grouping: manifests.reversed().flatMap { $0.entries(of: kind) }, by: \.key.name)
+    Dictionary(grouping: manifests.flatMap { $0.entries(of: kind) }.reversed(), by: \.key.name)
   }
 
   /// Ends the restore, unless the operator has accepted losses.
@@ -97,6 +138,11 @@ package struct RestoreSource: Sendable {
         .data, "cannot restore \(subject)",
         hint: "choose another backup or moment, or restore everything else with --accept-loss")
     }
+    lack(subject)
+  }
+
+  /// Reports data that has never reached the backup. No other choice would restore that data, so the restore goes on.
+  package func lack(_ subject: String) {
     lossCount.withLock { $0 += 1 }
     repository.observer.warn("not restored: \(subject)")
   }
@@ -111,4 +157,8 @@ package struct RestoreSource: Sendable {
       }
     }
   }
+}
+
+extension FilePath {
+  package static var temporaryDirectory: FilePath { FilePath(getenv("TMPDIR").map { String(cString: $0) } ?? "/tmp") }
 }

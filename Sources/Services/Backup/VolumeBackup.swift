@@ -36,7 +36,7 @@ package struct VolumeBackup: Sendable {
       let pinned = try await pin()
       try requireIndexes(of: pinned)
       for name in Self.indexesWithoutData(in: pinned) {
-        writer.omit("\(name) has no data in these directories; name every -dir with --volumes")
+        writer.manifest.omit("\(name) has no data in these directories; name every -dir with --volumes")
       }
       writer.begin("copying volumes", bytes: pinned.reduce(0) { $0 + $1.status.bytes })
       for (place, id) in identities {

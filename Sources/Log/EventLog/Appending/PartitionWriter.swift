@@ -545,7 +545,7 @@ final class PartitionWriter {
       directory: directory, settings: settings, logger: shared.logger, cutAt: cutAt,
       committed: isReplicated ? committed : nil, restoredEpoch: shared.restoredEpoch,
       epochFile: shared.epochs,
-      writeAhead: shared.writeAhead
+      writeAhead: shared.writeAhead, heals: shared.heals
     ).run()
     if let damage = recovered.damage {
       table.recordReopened(recovered)

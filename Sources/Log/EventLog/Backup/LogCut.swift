@@ -8,9 +8,11 @@ public struct PartitionCut: Sendable {
   public struct Extent: Hashable, Sendable {
     public let topicID: UUID
     public let index: Int
-    public let first: Int64
+    public var first: Int64
     public var end: Int64
-    public let gaps: KnownGaps
+    public var gaps: KnownGaps
+
+    public var key: LogMoment.Key { LogMoment.Key(topicID, index) }
 
     public init(topicID: UUID, index: Int, first: Int64, end: Int64, gaps: KnownGaps = .none) {
       self.topicID = topicID
@@ -29,9 +31,12 @@ public struct PartitionCut: Sendable {
   }
 
   public let partition: Partition
-  let topicID: UUID
   let first: Int64
+  /// The offset before which a request has deleted the records. Unlike `first`, it does not rise by retention.
+  public let deletedBefore: Int64
   public var end: Int64
+
+  public var key: LogMoment.Key { LogMoment.Key(partition.topicID, partition.id.index) }
 
   /// True if the topic has been deleted since the cut. Its paths may then belong to a new topic.
   public var isDeleted: Bool { partition.table.isRetired }
@@ -57,7 +62,7 @@ public struct PartitionCut: Sendable {
   /// Returns the metadata of the cut. It blocks to read the known gaps.
   public func extent() throws(FileError) -> Extent {
     Extent(
-      topicID: topicID, index: partition.id.index, first: min(end, first), end: end,
+      topicID: partition.topicID, index: partition.id.index, first: min(end, first), end: end,
       gaps: try KnownGaps.load(partition.directory).gaps)
   }
 }
@@ -95,6 +100,14 @@ extension EventLog {
     }
   }
 
+  /// A number that rises whenever a cut would differ from the last cut.
+  public var changeCount: Int { shared.committing.withLock { $0.count } }
+
+  /// Sets a step that precedes the deletion of a topic, so that a backup can take the last records.
+  public func beforeDeletingTopic(_ step: (@Sendable () async -> Void)?) {
+    stepBeforeDeletion.withLock { $0 = step }
+  }
+
   var partitionsByTopic: [(UUID, [Partition])] {
     [(EventLogOpener.metadataID, [metadata])] + unsortedTopics.map { ($0.id, $0.partitions) }
   }
@@ -115,13 +128,14 @@ extension EventLog {
     try await passBarrier()
     try await syncPartitions()
     return shared.committing.withLock { _ in
-      partitionsByTopic.flatMap { id, partitions in
+      partitionsByTopic.flatMap { _, partitions in
         partitions.map { partition in
           // A journal is cut at offset 0, because its entries would continue a restored topic beyond the
           // restored content.
           let extent = partition.id.topic.isJournal ? nil : partition.extent()
           return PartitionCut(
-            partition: partition, topicID: id, first: extent?.first.value ?? 0, end: extent?.end.value ?? 0)
+            partition: partition, first: extent?.first.value ?? 0,
+            deletedBefore: extent == nil ? 0 : partition.progress.deletedBefore, end: extent?.end.value ?? 0)
         }
       }
     }

@@ -100,6 +100,20 @@ public struct RestoredPartition: Sendable {
   /// can continue an earlier backup.
   public mutating func append(_ piece: ByteBuffer, before limit: Int64) throws {
     var (bytes, headers) = try splitter.add(piece)
+    // On Kafka, each node forms batches of its own, so the first batch of a new leader may repeat records.
+    if let index = headers.firstIndex(where: { $0.baseOffset < end && end < $0.nextOffset }),
+      headers[index].producerID < 0
+    {
+      bytes.consume(headers[..<index].reduce(0) { $0 + $1.totalBytes })
+      let whole = try RecordBatch(validating: bytes.split(headers[index].totalBytes))
+      let rest = try RecordBatch(
+        read: whole.records().filter { $0.offset >= end }, covering: end..<whole.header.nextOffset,
+        leaderEpoch: whole.header.leaderEpoch)
+      var joined = rest.bytes
+      joined.append(bytes)
+      bytes = joined
+      headers = [rest.header] + headers[(index + 1)...]
+    }
     var length = 0
     for header in headers where header.nextOffset <= limit && !hasReachedMoment {
       if header.nextOffset <= end && length == 0 {

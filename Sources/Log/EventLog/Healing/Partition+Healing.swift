@@ -16,29 +16,35 @@ enum HealingStep: Sendable {
 extension EventLog {
   /// Heals all partitions that need it, as far as the other copies allow.
   ///
-  /// - Parameter isUrgent: true to try again even if the last attempt has only just failed.
-  public func heal(isUrgent: Bool = false) async {
+  /// - Parameters:
+  ///   - isUrgent: true to try again even if the last attempt has only just failed.
+  ///   - backup: takes the place of the configured backup.
+  public func heal(isUrgent: Bool = false, from backup: (any BackupCopy)? = nil) async {
     for partition in partitions where partition.defect != nil {
       if isUrgent { partition.nextHealing.withLock { $0 = shared.time.monotonic } }
-      await partition.heal()
+      await partition.heal(from: backup)
     }
   }
 }
 
-/// A replicated partition heals from its other copies, whether recovery, a reader or the scrubber has found the damage.
+/// A partition heals from the other nodes and from the backup, whether recovery, a reader or the scrubber has found the damage.
 ///
 /// A sealed segment is replaced while the partition stays in use. Records that no copy has are given up only
 /// if the leader lacks them too, and even then their files are kept.
 extension Partition {
   private static let sealTimeout = Duration.seconds(5)
-  private static let retryDelayMinimum = Duration.milliseconds(200)
+
+  /// Another node may return at any moment, while a backup rarely gains the records that it has lacked.
+  private var retryDelayMinimum: Duration { table.isReplicated ? .milliseconds(200) : .seconds(10) }
 
   fileprivate var defect: LogError? { status.error ?? damage }
 
   /// Tries to heal the partition, and returns the defect that remains; nil if the partition is healthy.
   @discardableResult
-  public func heal() async -> LogError? {
-    guard let delegate = shared.replica?.delegate.withLock({ $0 }) else { return defect }
+  public func heal(from other: (any BackupCopy)? = nil) async -> LogError? {
+    let delegate = shared.replica?.delegate.withLock { $0 }
+    let backup = other ?? shared.backup
+    guard table.isReplicated ? delegate != nil : backup != nil else { return defect }
     let began = shared.time.monotonic
     do throws(LogError) {
       try await withoutMaintenance { () throws(LogError) in
@@ -48,10 +54,10 @@ extension Partition {
           // Attempts are spaced out because each reads whole segments, and every reader that meets the damage
           // requests an attempt.
           let now = shared.time.monotonic
-          let delay = max(Self.retryDelayMinimum, now.since(start) * 2)
+          let delay = max(retryDelayMinimum, now.since(start) * 2)
           if defect != nil { nextHealing.withLock { $0 = now.advanced(by: delay) } }
         }
-        try await healAll(delegate)
+        try await healAll(delegate, backup)
       }
     } catch .cancelled, .closed {
       return defect
@@ -62,7 +68,9 @@ extension Partition {
     return defect
   }
 
-  private func healAll(_ delegate: any ReplicationDelegate) async throws(LogError) {
+  private func healAll(_ delegate: (any ReplicationDelegate)?, _ backup: (any BackupCopy)?)
+    async throws(LogError)
+  {
     if defect == nil || defect == .closed { return }
     try await onPool { [directory] () throws(FileError) in
       try directory.files.createDirectories(directory.path)
@@ -71,13 +79,14 @@ extension Partition {
       // A leader steps down instead, because its followers may have records that reopening removes.
       if leaderEpoch != nil { return }
       try await perform(.reopen(committed: 0))
-    } else if case .malformedFile = openingFailure {
+    } else if case .malformedFile = openingFailure, let delegate {
       return try await replaceIfLeaderHasIt(delegate)
     }
     var tried: Set<Int64> = []
     while let (base, damage) = segmentsToHeal.first(where: { !tried.contains($0.base) }) {
       tried.insert(base)
-      try await heal(segment: base, damage, delegate)
+      let sources = (delegate?.sources(of: self) ?? []) + (backup.map { [source(from: $0)] } ?? [])
+      try await heal(segment: base, damage, from: sources)
     }
   }
 
@@ -96,11 +105,12 @@ extension Partition {
     }
   }
 
-  private func heal(segment base: Int64, _ damage: Corruption, _ delegate: any ReplicationDelegate)
+  private func heal(segment base: Int64, _ damage: Corruption, from sources: [CopySource])
     async throws(LogError)
   {
     if status == .open, try await !seal(base) { try await perform(.stop(damage)) }
-    let sources = delegate.sources(of: self)
+    // Without a configured backup, a reader that finds damage refuses appends and leaves the writer running.
+    if !table.heals, status != .open { try await perform(.stop(damage)) }
     let rebuild = try await onPool { [self] () throws(FileError) in
       try shared.writeAhead.release(id)
       return try SegmentRebuild(segment: base, of: self, from: sources)
@@ -143,7 +153,7 @@ extension Partition {
   private func report(_ found: Corruption, inSegment base: Int64, missing: Range<Int64>) {
     if found.missing == missing { return }
     var damage = found
-    damage.isReplicated = true
+    damage.isReplicated = table.isReplicated
     damage.missing = missing
     scrubFindings.withLock { $0[base] = .damaged(damage) }
     queue.withLock { if case .refusing(.damaged) = $0.status { $0.status = .refusing(.damaged(damage)) } }

@@ -67,7 +67,12 @@ final class SegmentRebuild: @unchecked Sendable {
       guard let source = sources[index] else { continue }
       let copy: PartitionCopy
       do { copy = try await source(range) } catch {
-        partition.shared.logger.debug("fetching records failed", ["cause": .error(error)])
+        // Other nodes come and go, but the backup is all that a single node has.
+        if partition.table.isReplicated {
+          partition.shared.logger.debug("fetching records failed", ["cause": .error(error)])
+        } else {
+          partition.shared.logger.warning("fetching records failed", ["cause": .error(error)])
+        }
         sources[index] = nil
         continue
       }

@@ -6,8 +6,7 @@ import Runtime
 
 /// The state that is read under one lock with the high watermarks when a cut of the log is taken.
 struct CommitState {
-  /// The number of times that a high watermark has risen. It saves an idle log from inspecting its
-  /// partitions.
+  /// The number of times that a high watermark or a log start has risen. It saves an idle log from inspecting its partitions.
   var count = 0
   /// The producers whose transactions are committed, although some partitions may still lack their markers.
   var committedProducers: Set<Int64> = []
@@ -121,6 +120,17 @@ extension EventLog {
     } catch {
       // The next cut covers these changes.
       shared.logger.warning("recording a moment failed", ["cause": .error(error)])
+    }
+  }
+
+  /// The partitions that end before the last recorded cut, as after an older copy of a directory was put back. A loss that has begun a
+  /// timeline is known already, and does not count.
+  public func partitionsBehindLastMoment() async throws(LogError) -> [(partition: PartitionID, records: Int)] {
+    if hasTopic(.moments), try topic(.moments).partitions[0].damage != nil { return [] }
+    guard let moment = try await withMoments({ $0.latest }) else { return [] }
+    return topics.filter { $0.timeline.beganAt < moment.time && !$0.name.isJournal }.flatMap(\.partitions).compactMap {
+      let records = Int(moment.ends[LogMoment.Key($0.topicID, $0.id.index), default: 0] - $0.extent().end.value)
+      return records > 0 && $0.damage == nil ? ($0.id, records) : nil
     }
   }
 

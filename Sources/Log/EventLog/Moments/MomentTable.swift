@@ -5,8 +5,8 @@ import Protobuf
 public struct LogMoment: Equatable, Sendable {
   /// A partition, identified by the ID of its topic, since a later topic may have the same name.
   public struct Key: Hashable, Sendable {
-    let topicID: UUID
-    let index: Int
+    public let topicID: UUID
+    public let index: Int
 
     public init(_ topicID: UUID, _ index: Int) {
       self.topicID = topicID

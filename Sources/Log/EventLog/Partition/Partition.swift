@@ -7,6 +7,7 @@ import Synchronization
 /// A partition of a topic, open for appending and reading. A thread shared with other partitions writes it.
 public final class Partition: Sendable {
   public let id: PartitionID
+  let topicID: UUID
   /// True for a shared partition, which any node of the cluster may write, and which has no leader.
   public let isWrittenByAllNodes: Bool
 
@@ -15,7 +16,7 @@ public final class Partition: Sendable {
   let shared: EventLogDependencies
   let metrics: PartitionMetrics
   let maintenance = PartitionMaintenance()
-  /// The damage that the scrubber, or in a cluster any reader, has found, keyed by the base offset of the
+  /// The damage that the scrubber, or any reader of a partition that heals, has found, keyed by the base offset of the
   /// segment.
   let scrubFindings = LockedValue<[Int64: LogError]>([:])
   /// Held while a truncation, a reset or healing replaces files.
@@ -53,13 +54,15 @@ public final class Partition: Sendable {
     isRequired: Bool
   ) throws(LogError) {
     id = directory.partition
+    self.topicID = topicID
     isWrittenByAllNodes = settings.partitions > 1 && shared.sharedTopics.contains(directory.partition.topic)
     self.shared = shared
     // Only committed records of the topic list are applied.
     let committed = shared.replica?.record.withLock { directory.partition.topic.isInternal ? $0.applied : 0 }
     let recovery = PartitionRecovery(
       directory: directory, settings: settings, logger: shared.logger, committed: committed,
-      restoredEpoch: shared.restoredEpoch, epochFile: shared.epochs, writeAhead: shared.writeAhead)
+      restoredEpoch: shared.restoredEpoch, epochFile: shared.epochs, writeAhead: shared.writeAhead,
+      heals: shared.heals)
     let recovered = isRequired ? try recovery.run() : recovery.runOrStop()
     var queue = AppendQueue(
       directory.partition, settings: settings, nextOffset: recovered.end, producers: recovered.producers,
@@ -68,7 +71,7 @@ public final class Partition: Sendable {
     if let failure = recovered.failure { queue.status = .refusing(failure) }
     self.queue = LockedValue(queue)
     let damaged = CorruptionReporter(
-      queue: self.queue, findings: shared.replica == nil ? nil : scrubFindings, logger: shared.logger)
+      queue: self.queue, findings: shared.heals ? scrubFindings : nil, logger: shared.logger)
     if recovered.writer == nil { shared.replica?.doubt() }
     table = SegmentTable(
       directory, settings: settings, segments: recovered.segments, active: recovered.writer?.index,
@@ -76,7 +79,7 @@ public final class Partition: Sendable {
       firstOpenTransaction: recovered.firstOpenTransaction, aborted: recovered.aborted,
       damage: recovered.damage, failure: recovered.failure, readerFiles: shared.readerFiles,
       highWatermark: recovered.highWatermark, history: recovered.history,
-      isReplicated: shared.replica != nil, remote: shared.remote, onDamage: damaged.note)
+      isReplicated: shared.replica != nil, heals: shared.heals, remote: shared.remote, onDamage: damaged.note)
     metrics = shared.metrics.partitionMetrics(for: directory.partition.topic)
     preallocator = SegmentPreallocator(scheduler: shared.scheduler, time: shared.time, logger: shared.logger)
     writer = ThreadConfined(
@@ -163,10 +166,10 @@ public final class Partition: Sendable {
   }
 }
 
-/// Makes a partition read-only when a reader finds corruption. A replicated partition stays open, and heals.
+/// Makes a partition read-only when a reader finds corruption. A partition that has another copy stays open, and heals.
 private struct CorruptionReporter: Sendable {
   let queue: LockedValue<AppendQueue>
-  /// The partition's `scrubFindings`; nil outside a cluster.
+  /// The partition's `scrubFindings`; nil unless the partition heals.
   let findings: LockedValue<[Int64: LogError]>?
   let logger: Logger
 

@@ -472,10 +472,10 @@ public struct BatchReader: Sendable {
         expected: "a batch with offset \(nextOffset) or after", found: error.description))
   }
 
-  /// In a cluster, a segment that is missing or unreadable heals like any other damage.
+  /// If there is another copy, a segment that is missing or unreadable heals like any other damage.
   private func failure(_ cause: FileError, inSegment base: Int64) -> LogError {
     let error = LogError.file(cause)
-    return source.isReplicated && error.isDamage
+    return source.heals && error.isDamage
       ? report(Corruption(error, inSegment: base, of: source.directory)) : error
   }
 

@@ -38,8 +38,10 @@ protocol BatchSource: Sendable {
   func activeBytes(of base: Int64) -> Int?
   /// True once the topic is deleted. The directory may then belong to a new topic of the same name.
   var isRetired: Bool { get }
-  /// True if damage can be healed from other copies.
+  /// True if other nodes have copies of the partition.
   var isReplicated: Bool { get }
+  /// True if damage can be healed from other nodes or from a backup.
+  var heals: Bool { get }
   /// True if each segment is known to end where the next one begins, apart from accepted gaps.
   var hasAdjacentSegments: Bool { get }
   /// Returns the damage if the file of a sealed segment is not the file that was written.
@@ -56,6 +58,7 @@ extension BatchSource {
   var readerFiles: ReaderFiles? { nil }
   var isRetired: Bool { false }
   var isReplicated: Bool { false }
+  var heals: Bool { false }
   var hasAdjacentSegments: Bool { false }
 
   func leaderEpoch(at offset: Int64) -> Int32? { nil }

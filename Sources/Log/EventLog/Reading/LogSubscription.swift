@@ -50,14 +50,14 @@ public struct LogSubscription: Sendable {
     return batches
   }
 
-  /// Runs a read. If the read meets damage in a replicated partition, waits for healing and reads once more.
+  /// Runs a read. If the read meets damage in a partition that has another copy, waits for healing and reads once more.
   mutating func read<Output: Sendable>(
     _ body: @escaping @Sendable (inout BatchReader) throws(LogError) -> Output
   ) async throws(LogError) -> Output {
     do throws(LogError) {
       return try await readOnce(body)
     } catch {
-      guard error.isDamage, partition.table.isReplicated, reader.options.waitsForHealing else { throw error }
+      guard error.isDamage, partition.table.heals, reader.options.waitsForHealing else { throw error }
     }
     let defect = await partition.heal()
     try reader.restart()

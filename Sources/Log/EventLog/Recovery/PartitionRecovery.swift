@@ -22,6 +22,8 @@ struct PartitionRecovery {
   var restoredEpoch: Int32 = 0
   var epochFile: EpochFile?
   var writeAhead: WriteAheadLog?
+  /// True if another node or a backup has a copy of the partition.
+  var heals = false
 
   private var files: any FileSystem { directory.files }
 
@@ -33,9 +35,9 @@ struct PartitionRecovery {
     }
     try manifest?.requirePlace(directory)
     var recovered = try LogError.wrapFileErrors { () throws(FileError) in try recover() }
-    if committed != nil, case .damaged(var damage) = recovered.failure {
+    if heals, case .damaged(var damage) = recovered.failure {
       // Nothing can be read, but healing needs to know the segments.
-      damage.isReplicated = true
+      damage.isReplicated = committed != nil
       recovered.damage = damage
       recovered.failure = .damaged(damage)
       recovered.writer = nil

@@ -74,7 +74,7 @@ extension PartitionWriter {
         stop(with: .damaged(damage))
       case .reopen(let committed):
         // A leader compares the partition with the other nodes before it appends again, which takes a new epoch.
-        queue.withLock { $0.leaderEpoch = nil }
+        if isReplicated { queue.withLock { $0.leaderEpoch = nil } }
         try CleanShutdown.remove(directory)
         if table.failure == nil { try HighWatermark.publish(max(committed, highWatermark), directory) }
         reopen()

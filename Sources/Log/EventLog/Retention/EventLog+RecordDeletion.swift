@@ -1,4 +1,5 @@
 import Disk
+import Runtime
 
 extension EventLog {
   /// Deletes the records of a partition before an offset, regardless of its topic's retention and of
@@ -20,6 +21,7 @@ extension EventLog {
       }
       return (partition, start)
     }
+    if !id.topic.isJournal { shared.committing.withLock { $0.count += 1 } }
     shared.scheduler.submitLong {
       _ = self.retain(partition, force: false)
     } orElse: {

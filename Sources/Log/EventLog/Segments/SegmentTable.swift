@@ -13,6 +13,7 @@ final class SegmentTable: BatchSource {
   /// The files of sealed segments that are known to match their fingerprints, keyed by base offset.
   private let verified = LockedValue<[Int64: (inode: UInt64, modified: Timestamp)]>([:])
   let isReplicated: Bool
+  let heals: Bool
   let remote: (any RemoteRecords)?
   private let onDamage: @Sendable (Corruption) -> Void
 
@@ -86,13 +87,14 @@ final class SegmentTable: BatchSource {
     active: ActiveIndex?, first: Int64, end: Int64, firstOpenTransaction: Int64? = nil,
     aborted: AbortedTransactions = AbortedTransactions(), damage: Corruption? = nil,
     failure: LogError? = nil, readerFiles: ReaderFiles? = nil, highWatermark: Int64? = nil,
-    history: ReplicaHistory = ReplicaHistory(), isReplicated: Bool = false,
+    history: ReplicaHistory = ReplicaHistory(), isReplicated: Bool = false, heals: Bool = false,
     remote: (any RemoteRecords)? = nil,
     onDamage: @escaping @Sendable (Corruption) -> Void
   ) {
     self.directory = directory
     self.readerFiles = readerFiles
     self.isReplicated = isReplicated
+    self.heals = heals
     self.remote = remote
     self.onDamage = onDamage
     state = LockedValue(

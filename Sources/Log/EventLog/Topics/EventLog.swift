@@ -41,6 +41,8 @@ public final class EventLog: Sendable {
     public var memory: FilePath?
     /// The store with the records that a replicated log does not have on its disk.
     public var remote: (any RemoteRecords)?
+    /// The backup from which damaged segments heal.
+    public var backup: (any BackupCopy)?
     /// The topics of other programs that declared projections may read.
     public var externalTopics: [TopicName: any ExternalTopic] = [:]
     /// The size to which `trimCache` limits the segments; nil keeps all segments.
@@ -57,6 +59,7 @@ public final class EventLog: Sendable {
   let shared: EventLogDependencies
   let metadata: Partition
   let state: LockedValue<State>
+  let stepBeforeDeletion = LockedValue<(@Sendable () async -> Void)?>(nil)
   /// Serializes changes of topics.
   private let mutex = AsyncMutex()
   private let lock: LockedValue<FileLock?>
@@ -102,8 +105,17 @@ public final class EventLog: Sendable {
     time: any TimeSource = SystemTime(), logger: Logger = .disabled,
     registry: MetricRegistry = MetricRegistry()
   ) async throws(LogError) -> EventLog {
-    let log = try await pool.perform { () throws(LogError) in
-      try EventLog(configuration, files: files, pool: pool, time: time, logger: logger, registry: registry)
+    func attempt() async throws(LogError) -> EventLog {
+      try await pool.perform { () throws(LogError) in
+        try EventLog(configuration, files: files, pool: pool, time: time, logger: logger, registry: registry)
+      }
+    }
+    let log: EventLog
+    do throws(LogError) { log = try await attempt() } catch {
+      guard case .damaged = error, !configuration.isReplicated, configuration.backup != nil,
+        try await healTopicList(configuration, files: files, pool: pool, time: time, logger: logger)
+      else { throw error }
+      log = try await attempt()
     }
     // The topic list of a replicated log changes only by what the cluster commits.
     if configuration.isReplicated { return log }
@@ -195,6 +207,7 @@ public final class EventLog: Sendable {
       throw error
     }
     shared.scheduler.onTick { [weak self] in self?.runMaintenance() }
+    shared.timelines.withLock { $0 = { [weak self] in self?.timeline(of: $0) } }
     registerGauges(in: registry)
   }
 
@@ -422,6 +435,7 @@ extension EventLog {
   ///
   /// After an error the topic is either untouched or gone. In the second case, the next start removes what is left.
   public func deleteTopic(_ name: TopicName) async throws(LogError) {
+    await stepBeforeDeletion.withLock { $0 }?()
     try await changeTopics { () throws(LogError) in
       if let entry = try self.entry(name) {
         if let projection = entry.settings.guardedBy {

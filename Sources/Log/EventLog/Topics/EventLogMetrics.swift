@@ -100,6 +100,9 @@ struct EventLogDependencies: Sendable {
   var remote: (any RemoteRecords)?
   var externalTopics: [TopicName: any ExternalTopic] = [:]
   var cacheBytes: Int?
+  var backup: (any BackupCopy)?
+  /// Looks up the timeline of a topic, once the log is open.
+  let timelines = LockedValue<@Sendable (TopicName) -> TopicTimeline?>({ _ in nil })
   /// Held while a high watermark rises, so that a cut can read the high watermarks of all partitions at one
   /// instant.
   let committing = LockedValue(CommitState())
@@ -107,6 +110,9 @@ struct EventLogDependencies: Sendable {
   let maintenanceHold = Hold()
   let readers = ReaderCache()
   let quota = EnforcedQuota()
+
+  /// True if damaged segments can be replaced from another copy.
+  var heals: Bool { replica != nil || backup != nil }
 
   func stopThreads() {
     scheduler.stop()

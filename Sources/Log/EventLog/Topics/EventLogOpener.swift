@@ -214,7 +214,7 @@ extension EventLog {
         metrics: metrics, readerFiles: ReaderFiles(maximum: half, openFiles: metrics.openFiles),
         replica: replica, epochs: epochs, restoredEpoch: epoch, sharedTopics: configuration.sharedTopics,
         remote: configuration.remote, externalTopics: configuration.externalTopics,
-        cacheBytes: configuration.cacheBytes)
+        cacheBytes: configuration.cacheBytes, backup: configuration.backup)
     } catch {
       for scheduler in started { scheduler.stop() }
       throw error

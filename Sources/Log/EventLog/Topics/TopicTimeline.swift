@@ -66,6 +66,9 @@ public struct TopicTimeline: Hashable, Sendable {
     return min(offset, ends.indices.contains(partition) ? ends[partition] : 0)
   }
 
+  /// True if this timeline has parted from `origin`, as far as the topic remembers.
+  public func descends(from origin: ID) -> Bool { ancestors.contains { $0.id == origin } }
+
   init(_ event: Varve_Log_V1_TopicTimeline, of topicID: UUID) {
     id = ID(value: event.id) ?? ID(from: topicID)
     beganAt = event.beganAtMs

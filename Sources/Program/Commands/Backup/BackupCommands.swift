@@ -43,7 +43,7 @@ struct BackupOptions: ArgumentGroup {
 
 struct BackupCreateCommand: DataCommand {
   static let about = CommandDescription(
-    "create", "Make a backup, copying only the data that the last backup lacks.",
+    "create", "Make a point, copying only the data that the last point lacks.",
     purpose: """
       The backup has every record and file that was acknowledged before it began. A running node keeps serving while \
       it writes the backup. In a cluster the leader writes the backup, so a directory must be on the leader's machine. \
@@ -133,7 +133,7 @@ struct BackupCreateCommand: DataCommand {
 
 struct BackupListCommand: DataCommand {
   static let about = CommandDescription(
-    "list", "List the backups, oldest first.",
+    "list", "List the points, oldest first, and the time of the last change.",
     examples: [CommandExample("varve backup list /mnt/backup", "Show the backups in a directory.")],
     exitCodes: ExitCodes.projections)
 
@@ -148,7 +148,7 @@ struct BackupListCommand: DataCommand {
   func execute(_ console: Console) async throws {
     var table = TextTable(
       .text("BACKUP"), .text("SOURCE"), .number("SIZE"), .number("NEW"), .text("STATE"))
-    try await options.withRepository(console) { repository in
+    let head = try await options.withRepository(console) { repository in
       for id in try await repository.requireBackups() {
         guard let manifest = try await repository.intactManifest(of: id) else { continue }
         var backup = BackupOperations.Summary(manifest)
@@ -158,8 +158,13 @@ struct BackupListCommand: DataCommand {
           backup.id, backup.source, size(backup.bytes), size(backup.copiedBytes),
           backup.complete ? "complete" : "incomplete")
       }
+      return try await repository.head()?.manifest
     }
-    if !isJSON { try console.print(table) }
+    if isJSON { return }
+    try console.print(table)
+    if let head, head.id != head.point {
+      try console.print("the changes after these points reach up to \(BackupID(milliseconds: head.time).time)")
+    }
   }
 }
 
@@ -193,13 +198,19 @@ struct BackupVerifyCommand: DataCommand {
     for name in projections { _ = try Features.projection(named: name) }
     let text = try await options.withRepository(console) { repository in
       let ids = if let backup { [backup] } else { try await repository.requireBackups() }
-      let (problems, bytes) = try await repository.verify(ids)
+      var (problems, bytes) = try await repository.verify(ids)
+      if backup == nil, problems.isEmpty, let newest = ids.last {
+        let found = try await repository.verifyIncrements(
+          requiredFrom: try await repository.manifest(of: newest).nextIncrement)
+        problems += found.problems
+        bytes += found.bytes
+      }
       guard problems.isEmpty else {
         throw CommandFailure(
           .data, messages: problems,
           hint: "`varve backup create --full` makes a new backup that does not depend on the damaged files")
       }
-      let source = try await RestoreSource(from: repository, backup: ids.last)
+      let source = try await RestoreSource(from: repository, backup: backup)
       let text = "\(ids.count.counted("backup")) intact, \(size(bytes)) read"
       try source.loseOmissions()
       if source.last.source == .volumes { return text }
@@ -229,7 +240,7 @@ struct BackupPruneCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let removed = try await options.withRepository(console) { try await $0.prune(keeping: keep) }
+    let removed = try await options.withRepository(console) { try await $0.prune(.newest(keep)) }
     try console.print("removed \(removed.backups.count.counted("backup")) and \(size(removed.bytes))")
   }
 }

@@ -99,8 +99,7 @@ struct RepairCommand: DataCommand {
   }
 
   private static let backupAdvice =
-    "A backup may have them, but it lacks all later records: never copy it over a partition. Restore it to another directory, "
-    + "and read that with `varve log export --data DIRECTORY`"
+    "If you have a backup, run `varve recover` first, which takes the records from there"
 
   private static func belongsToFileSystem(_ partition: PartitionInspector) throws -> Bool {
     let copied = ["files", "cluster"].flatMap { [$0, TopicName.baselinePrefix + $0] }

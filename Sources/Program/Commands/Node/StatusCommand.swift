@@ -109,6 +109,7 @@ struct StatusCommand: DataCommand {
     if node.makesBackups, let time = node.lastBackupAt, let age = node.backupAgeSeconds {
       backup = "\(time.brief), \(age / 3600) h \(age / 60 % 60) min ago"
     }
+    if let lag = node.backupLagSeconds { backup = "\(lag) s behind the log; last point: \(backup)" }
     var lines = [
       ("data", "\(node.data), \(size(node.freeBytes)) of \(size(node.totalBytes)) free"), ("backup", backup),
     ]

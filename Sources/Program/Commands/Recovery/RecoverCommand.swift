@@ -1,4 +1,5 @@
 import Backup
+import Chunks
 import CommandLine
 import Configuration
 import Core
@@ -18,7 +19,7 @@ struct RecoverCommand: DataCommand {
     purpose: """
       Pass the node's configuration. The command examines the data directory, the disks, the backup and the other \
       nodes. It then shows what it can restore and what is lost, and asks for confirmation. It restores the newest \
-      copy of all data, deletes nothing, and is safe to repeat. See docs/operating/recovery.md.
+      copy of all data, verifies the result, deletes nothing, and is safe to repeat. See docs/operating/recovery.md.
       """,
     examples: [
       CommandExample("varve recover -c varve.yaml", "Recover from whatever is left."),
@@ -43,7 +44,7 @@ struct RecoverCommand: DataCommand {
     arguments.flag("yes", short: "y", \.isConfirmed, "Carry out the plan without asking.")
     arguments.option(
       "as-of", \.moment, .pastTime, "Restore the state at this time. Later data is moved aside, not deleted.")
-    arguments.option("backup", \.backup, .backup, "Use this backup instead of the newest.")
+    arguments.option("backup", \.backup, .backup, "Use this point instead of the newest state.")
     arguments.flag(
       "from-backup", \.prefersBackup, "Restore the backup even if the node's remaining data is newer.")
     arguments.flag("without-backup", \.ignoresBackup, "Do not read backup.location.")
@@ -101,14 +102,16 @@ struct RecoverCommand: DataCommand {
     if survey.remains.log == .unrelated && !prefersBackup { throw RecoveryPlan.otherLog }
     switch (try RecoveryPlan(for: survey.remains, goal), source) {
     case (.restore(let keepsDisks), let source?):
-      try await restore(configuration, from: source, survey.remains, keepsDisks: keepsDisks, console)
+      try await restore(configuration, from: source, survey, keepsDisks: keepsDisks, console)
     case (.restore, nil): preconditionFailure("only a plan with a backup restores")
     case (.continueAlone, _):
       try refuseDiskOptions(ofMember: survey.remains)
       try await continueAlone(configuration, console)
     case (.complete, _):
       try refuseDiskOptions(ofMember: survey.remains)
-      try await complete(configuration, from: source?.withLastCompleteBackup(), survey.remains, console)
+      var copies: RestoreSource?
+      if let source { copies = try await RestoreSource(allCopiesIn: source.repository, from: backup) }
+      try await complete(configuration, from: copies, survey.remains, console)
     }
   }
 
@@ -123,9 +126,10 @@ struct RecoverCommand: DataCommand {
   // MARK: The plans
 
   private func restore(
-    _ configuration: NodeConfiguration, from source: RestoreSource, _ remains: Remains, keepsDisks: Bool,
+    _ configuration: NodeConfiguration, from source: RestoreSource, _ survey: Survey, keepsDisks: Bool,
     _ console: Console
   ) async throws {
+    let remains = survey.remains
     if source.last.source == .cluster, let founder = configuration.cluster.bootstrap.founder,
       founder != configuration.cluster.nodeName
     {
@@ -163,7 +167,13 @@ struct RecoverCommand: DataCommand {
       try await disks.takeLastChanges(configuration, console)
     }
     try await restore.run()
-    try console.print("restored \(source.last.id) up to \(time)")
+    for loss in source.moment?.gaps ?? [] { source.lack(loss) }
+    // An operator who names a moment or a point wants to lose the later records.
+    for (topic, count) in survey.laterRecords.sorted(by: { $0.key < $1.key })
+    where moment == nil && backup == nil && !(keepsDisks && CopiedTopic(rawValue: topic.text) != nil) {
+      source.lack("the last \(count.counted("record")) of \(topic), which only the log that was set aside has")
+    }
+    try console.print("restored \(source.last.point) up to \(time)")
     var report: RecoveryOperations.Report?
     if keepsDisks {
       var disks = disks
@@ -218,7 +228,7 @@ struct RecoverCommand: DataCommand {
     var steps = [readsDisks ? "complete the log from its copies on the disks" : "keep the log as it is"]
     steps += (keys?.names ?? []).map { "restore the key \($0) from the backup" }
     steps.append(
-      source == nil ? "look for lost files" : "take lost content of files and lost tables from the backup")
+      source == nil ? "verify all data" : "verify all data, and take what is lost from the backup")
     steps += (keys?.absentUsers.sorted() ?? []).map {
       "leave out \($0); if you did not remove this key file on purpose, take it from a restored copy of the backup"
     }
@@ -241,9 +251,7 @@ struct RecoverCommand: DataCommand {
       try await DataDirectory.withLock(of: configuration.dataPath) {
         try TopicTimelineMarks(in: configuration.logDirectories.log, files: LocalFileSystem()).place()
       }
-      if configuration.backup.location != nil {
-        try show([("next", "start the node, and run `varve backup create`")], console)
-      }
+      if ignoresBackup { try show([("next", "start the node, and run `varve backup create`")], console) }
     }
     try conclude(report, console)
   }
@@ -257,7 +265,7 @@ struct RecoverCommand: DataCommand {
     async throws -> RecoveryOperations.Report
   {
     var request = RecoveryOperations.Request()
-    request.backup = source?.last.id.description
+    request.backup = source?.last.point.description
     request.encryptionKey = configuration.backup.encryptionKey?.reveal()
     request.location = try (options.location ?? configuration.backup.location).map(
       BackupConfiguration.absolute)
@@ -274,9 +282,7 @@ struct RecoverCommand: DataCommand {
           "everything else was recovered. If disks or nodes are only offline, bring them back and run this command again; "
           + "otherwise see \"Something is still lost\" in docs/operating/recovery.md")
     }
-    try console.print(
-      "no file or table is missing; to check every byte as well, run `varve log verify` and `varve files verify`"
-    )
+    try console.print("verified the log and the files; no record, file or table is missing")
   }
 
   // MARK: The dialogue

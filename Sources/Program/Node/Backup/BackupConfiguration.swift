@@ -5,6 +5,7 @@ package import Core
 package import Disk
 import Features
 import HTTPClient
+package import Observability
 import Runtime
 import S3
 
@@ -14,10 +15,13 @@ package struct BackupConfiguration: ConfigurationSection {
   /// The default of a running node, which leaves most of a disk to its clients.
   package static let servingRate = 64 << 20
   package static let counts = 1...100_000
+  package static let standardInterval = Duration.seconds(6 * 3600)
+  static let standardHistory = Duration.seconds(7 * 86_400)
   private static let bucketScheme = "s3://"
 
   package var location: String?
   package var interval: Duration?
+  package var history: Duration?
   package var keep: Int?
   package var rate: Int?
   package var encryptionKey: Secret?
@@ -29,13 +33,18 @@ package struct BackupConfiguration: ConfigurationSection {
   package init() {}
 
   package static func declare(_ section: inout SectionDeclaration<Self>) {
-    section.key("location", \.location, .string(bytes: 1...1024), "A directory, or s3://BUCKET/FOLDER.")
+    section.key(
+      "location", \.location, .string(bytes: 1...1024),
+      "A directory, or s3://BUCKET/FOLDER. The leader sends every change there within a second.")
     section.key(
       "interval", \.interval, .duration(.seconds(1) ... .seconds(365 * 86_400)),
-      "Time between automatic backups. In a cluster, the leader makes them. Default: no automatic backups."
-    )
+      "Time between two points, from which a restore begins. Default: 6h.")
     section.key(
-      "keep", \.keep, .integer(counts), "Number of backups to keep after an automatic backup. Default: all.")
+      "history", \.history, .duration(.seconds(1) ... .seconds(3650 * 86_400)),
+      "Age up to which every second can be restored. Default: 7d.")
+    section.key(
+      "keep", \.keep, .integer(counts), 
+      "Number of points to keep from before the history, one for each day of a month and then one a month. Default: all.")
     section.key(
       "rate", \.rate, .bytes(rates),
       "Bytes that a backup reads per second. Default: 64 MiB in a running node, and otherwise no limit.")
@@ -113,6 +122,18 @@ package struct BackupConfiguration: ConfigurationSection {
       } cleanup: {
         await client?.shutDown(within: .zero)
         await group.shutdown()
+      }
+    }
+  }
+
+  /// The records in a location, from which a log heals; nil if there is no location.
+  package func records(at named: String? = nil, logger: Logger) -> BackupRecords? {
+    guard named ?? location != nil else { return nil }
+    let observer = BackupObserver { logger.warning("backup warning", ["cause": .string($0)]) }
+    return BackupRecords(time: SystemTime()) { body in
+      // Readers wait for the healing.
+      try await observer.withDeadline(SystemTime(), stallMinutes: 1) {
+        try await withRepository(at: named, $0, body)
       }
     }
   }

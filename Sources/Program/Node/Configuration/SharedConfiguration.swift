@@ -17,6 +17,7 @@ package struct SharedConfiguration: Sendable {
       values["history.\(key)"] = limit.amount.map(Self.durations.write)
     }
     values["backup.interval"] = node.backup.interval.map(Self.durations.write)
+    values["backup.history"] = node.backup.history.map(Self.durations.write)
     values["backup.keep"] = node.backup.keep.map(Self.counts.write)
     for (name, schedule) in node.files.snapshots {
       values["files.snapshots.\(name.text).every"] = Self.durations.write(schedule.interval)
@@ -32,6 +33,9 @@ package struct SharedConfiguration: Sendable {
   }
 
   package var backupInterval: Duration? { get throws { try value("backup.interval", Self.durations) } }
+  package var backupHistory: Duration {
+    get throws { try value("backup.history", Self.durations) ?? BackupConfiguration.standardHistory }
+  }
   package var backupsKept: Int? { get throws { try value("backup.keep", Self.counts) } }
 
   func history(of topic: String) throws -> Duration? {

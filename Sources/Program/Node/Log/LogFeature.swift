@@ -1,3 +1,4 @@
+import Backup
 import CommandLine
 import Damage
 import DeclaredProjections
@@ -37,6 +38,7 @@ package struct LogFeature: NodeFeature {
       configuration.remote = kafka
       configuration.externalTopics = kafka.externalTopics
     }
+    configuration.backup = node.backup.records(logger: logger)
     reserved = node.reservedNames
     scrub = node.eventLog.scrub
     cluster = node.isInCluster ? ClusterDirectory(in: node.dataPath) : nil
@@ -81,12 +83,16 @@ package struct LogFeature: NodeFeature {
         try files.removeTree(data / name)
       }
     }
+    // In a cluster, the replicator lets the log heal. Here, tables must not meet the damage that the opening has found.
+    let heals = cluster == nil && configuration.backup != nil
+    if heals { await log.heal() }
     let damage = await DamageKeeper(beside: log, scope)
     // A command changes nothing but what it was asked to, and its configuration need not be the node's.
     guard scope.isServing else { return log }
     for topic in configuration.externalTopics.values {
       scope.spawn { await topic.watch() }
     }
+    if heals { scope.every(.seconds(1), "log-healing") { await log.heal() } }
     // A follower's copy may show an import that its leader is still working on, or has finished since.
     try await scope.whenLeading { try UnfinishedImport.requireNone(in: log, reserved: reserved) }
     for found in log.consumers.compactMap(UnfinishedImport.init) {

@@ -13,7 +13,7 @@ package import Node
 import Observability
 package import Runtime
 
-/// Makes backups on a schedule, and reports the time of the last one.
+/// Makes points on a schedule, prunes the backup, and reports the time of the last point. `ShippingFeature` has the time between points.
 struct BackupFeature: NodeFeature {
   static let name = "backup"
 
@@ -47,19 +47,24 @@ struct BackupFeature: NodeFeature {
       return true
     }
     scope.onStop { [state] in await state.announcements.close(by: $0) }
+    let shipper = scope.features.started(ShippingFeature.self)
+    // Content can be read only as long as the file system and the sync server run.
+    scope.onStop { _ in await shipper?.flushBeforeStop(scope) }
     scope.every(.seconds(1), "backup-health") { [state] in
       let problem = state.schedule.withLock { $0.problem(at: state.now) }
       scope.health.state = problem.map { .degraded(reason: $0) } ?? .ready
     }
-    scope.every(.seconds(1), "backup") { [state] in
+    scope.every(.seconds(1), "backup", after: .zero) { [state] in
       let inForce = try await settings.inForce()
-      let interval = node.notLeader == nil ? try inForce?.backupInterval : nil
+      let standard = state.location == nil ? nil : BackupConfiguration.standardInterval
+      let interval = node.notLeader == nil ? try inForce.flatMap { try $0.backupInterval ?? standard } : nil
       state.schedule.withLock { $0.setInterval(interval, at: state.now) }
-      guard state.isDue, scope.features.firstOnStandby == nil else { return }
+      guard let inForce, state.isDue(isWanted: shipper?.wantsPoint == true), scope.features.firstOnStandby == nil
+      else { return }
       var request = BackupOperations.Request()
       request.location = state.location
-      request.keep = try inForce?.backupsKept
-      request.scheduled = true
+      request.keep = try inForce.backupsKept
+      request.historySeconds = try inForce.backupHistory.components.seconds
       guard let job = try await Self.run(request, on: node, api) else { return }
       for warning in job.warnings { scope.logger.warning("backup warning", ["cause": .string(warning)]) }
       guard let problem = job.problem else { return }
@@ -124,23 +129,24 @@ final class BackupState: Sendable {
   /// False for an extra backup to another location, which must not hide a failure of the regular backups.
   fileprivate func isRegular(_ target: String) -> Bool { location == nil || location == target }
 
-  fileprivate var isDue: Bool {
-    !busyLocations.withLock { $0.contains(location) } && schedule.withLock { $0.isDue(at: now) }
+  fileprivate func isDue(isWanted: Bool) -> Bool {
+    !busyLocations.withLock { $0.contains(location) } && schedule.withLock { $0.isDue(at: now, isWanted: isWanted) }
   }
 
   fileprivate func create(
     _ request: BackupOperations.Request, of node: OperatedNode, _ observer: BackupObserver
   ) async throws -> BackupOperations.Summary {
     let target = request.location ?? location
-    guard busyLocations.withLock({ $0.insert(target).inserted }) else {
-      throw CommandFailure(
-        .temporary, "a backup to this location is running already", hint: "`varve jobs list` shows it",
-        reason: "running")
+    if busyLocations.withLock({ $0.contains(target) }) {
+      _ = observer.begin("waiting for the backup that is running", 0)
+    }
+    while !busyLocations.withLock({ $0.insert(target).inserted }) {
+      try await time.sleep(for: .milliseconds(20))
     }
     defer { busyLocations.withLock { _ = $0.remove(target) } }
     var configuration = node.configuration.backup
     if node.serving != nil { configuration.rate = configuration.rate ?? BackupConfiguration.servingRate }
-    var summary = try await request.run(configuration, beside: node.dataPath, observer) {
+    var summary = try await request.run(configuration, beside: node.dataPath, observer, time: time) {
       try await self.write(request, of: node, to: $0, $1)
     }
     if node.configuration.isInCluster { summary.node = node.serving?.nodeName }
@@ -164,10 +170,11 @@ final class BackupState: Sendable {
     let backup = try await NodeBackup(of: node)
     var options = options
     if !request.full { options.predecessor = previous?.id }
-    if request.scheduled { options.timeline = backup.timeline }
+    options.lineage = try await backup.lineage(in: repository, mayDepart: !request.scheduled)
     if isRegular && before.needsFullBackup { options.isFull = true }
     let manifest = try await backup.write(
       to: repository, options, trims: node.serving?.started(HistoryFeature.self) ?? Hold())
+    if isRegular { node.serving?.started(ShippingFeature.self)?.note(manifest) }
     guard manifest.omissions.isEmpty, isRegular else { return manifest }
     var verified = previous?.verified ?? 0
     if request.scheduled {
@@ -206,14 +213,23 @@ package enum BackupOperations {
     package var location, encryptionKey: String?
     package var bytesPerSecond, keep: Int?
     package var full = false
-    /// A scheduled backup is verified, and does not follow the backups of another timeline.
-    var scheduled = false
+    /// Set by the schedule, for which `keep` counts only the points from before this many seconds.
+    var historySeconds: Int64?
 
     package init() {}
 
-    /// Lets `write` make a backup, and then prunes the earlier ones if `keep` is set.
+    /// A scheduled backup is verified, and does not follow the backups of another lineage.
+    var scheduled: Bool { historySeconds != nil }
+
+    private func retention(at now: Int64) -> BackupRetention? {
+      guard let historySeconds else { return keep.map(BackupRetention.newest) }
+      return .history(since: now - min(max(historySeconds, 0), now / 1000) * 1000, now: now, older: keep)
+    }
+
+    /// Lets `write` make a backup, and then prunes the earlier ones.
     package func run(
       _ configuration: BackupConfiguration, beside busy: FilePath, _ observer: BackupObserver,
+      time: any TimeSource = SystemTime(),
       write: @escaping @Sendable (BackupRepository, BackupWriter.Options) async throws -> Manifest
     ) async throws -> Summary {
       guard bytesPerSecond.map(BackupConfiguration.rates.contains) != false else {
@@ -240,7 +256,7 @@ package enum BackupOperations {
               hint: "repair or delete the items above; until a backup is complete, no old backup is removed")
           }
           do {
-            if let keep { _ = try await repository.prune(keeping: keep) }
+            if let retention = retention(at: time.earliest.milliseconds) { _ = try await repository.prune(retention) }
           } catch {
             try Task.checkCancellation()
             throw CommandFailure(

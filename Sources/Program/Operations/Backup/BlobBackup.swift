@@ -27,25 +27,56 @@ struct BlobBackup {
   /// Nil unless the sync server is running.
   private(set) var collector: BlobGarbageCollector?
   private var store: (any BlobStore)?
+  private let pool: BlockingPool
 
   init(in features: Features, _ configuration: NodeConfiguration) async throws {
     guard features.isServing && SyncFeature.isEnabled(in: configuration) else {
-      spaces = try await features.running(ProjectionsFeature.self).open(try configuration.sync.domain)
+      self.init(try await features.running(ProjectionsFeature.self).open(try configuration.sync.domain), in: features)
       store = try await configuration.sync.blobs.open(
         configuration.blobStore, in: features.context, metrics: nil)
       return
     }
-    spaces = try await features.running(SyncFeature.self)
-    collector = features.context.provided(BlobGarbageCollector.self).last
-    guard let cluster = collector?.files as? ClusterBlobStore else {
-      store = collector?.files
-      return
-    }
+    self.init(try await features.running(SyncFeature.self), in: features)
+    guard let cluster = collector?.files as? ClusterBlobStore else { return }
     guard !cluster.isMoving, try await cluster.findNodesWithUnmovedBlobs().isEmpty else {
       throw CommandFailure(
         .temporary, "blobs of the sync server are still moving into the cluster",
         hint: "`varve cluster status --wait-all` waits for them")
     }
+  }
+
+  /// Nil unless the sync server is running.
+  init?(running features: Features) {
+    guard let spaces = features.started(SyncFeature.self) else { return nil }
+    self.init(spaces, in: features)
+  }
+
+  private init(_ spaces: DomainService<SyncDomain>, in features: Features) {
+    self.spaces = spaces
+    pool = features.context.loops.pool
+    collector = features.context.provided(BlobGarbageCollector.self).last
+    if !(collector?.files is ClusterBlobStore) { store = collector?.files }
+  }
+
+  var hasOwnStore: Bool { store != nil }
+
+  /// Returns the blobs that the first events in a range name, and the offset of the next page.
+  func newBlobs(in offsets: Range<Int64>, of partition: Partition) async throws -> ([NamedContent], Int64) {
+    guard let store else { return ([], offsets.upperBound) }
+    let page = try await SyncEvent.recordedFiles(in: offsets, of: partition)
+    let blobs = page.files.map { file in
+      let name = BlobName(space: file.space, file: file.id)
+      return NamedContent(
+        at: file.offset, BackupEntry.Key(.blob, name.path), version: "\(file.cursor) \(file.size)", bytes: file.size
+      ) { [pool] in
+        switch try await store.content(of: name) {
+        case nil: nil
+        case .file(let file, let bytes): try await pool.perform { try file.contents(in: 0..<bytes) }
+        case .remote(let bytes, let read): try await read(0..<bytes)
+        }
+      }
+    }
+    return (blobs, page.next)
   }
 
   /// Lists the blobs of all files, and of the deleted ones, which may have existed when the log was cut.
@@ -85,7 +116,7 @@ struct BlobBackup {
         content.bytes == blob.file?.size ?? content.bytes
       else {
         if blob.file != nil {
-          writer.omit("the \(blob.key) is missing or truncated in the store of sync.blobs")
+          writer.manifest.omit("the \(blob.key) is missing or truncated in the store of sync.blobs")
         }
         continue
       }
@@ -109,7 +140,7 @@ struct BlobBackup {
       "restoring blobs", blobs.reduce(0) { $0 + ($1.file?.size ?? 0) })
     try await forEach(blobs, ahead: 4) { blob in
       guard let entry = entries[blob.key.name]?.first else {
-        return try source.lose("the \(blob.key), which no backup has")
+        return source.lack("the \(blob.key), whose content has not reached the backup")
       }
       guard let upload = try await store.begin(blob.name, bytes: entry.bytes) else { return }
       do { try await copy(entry, from: source, to: upload, advance) } catch let damage as BackupDamage {

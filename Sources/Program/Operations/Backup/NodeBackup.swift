@@ -1,5 +1,3 @@
-import Access
-import AccessService
 import Backup
 import Chunks
 import CommandLine
@@ -50,7 +48,16 @@ struct NodeBackup {
     }
   }
 
-  var timeline: Int32 { log.topics.map(\.restoreEpoch).max() ?? 0 }
+  /// Returns the lineage that a new point continues; nil if the point begins a lineage.
+  ///
+  /// - Parameter mayDepart: true at an operator's command. A restored copy must not displace the backups of its original by itself.
+  func lineage(in repository: BackupRepository, mayDepart: Bool) async throws -> BackupID? {
+    guard let head = try await repository.head()?.manifest else { return nil }
+    let continuity = Continuity(of: try await LogOutline(of: log, comparedWith: head), after: head)
+    if continuity == .departs && mayDepart { return nil }
+    if let refusal = continuity.refusal(at: repository.location) { throw refusal }
+    return head.lineage
+  }
 
   /// - Parameter trims: it is held while the log is copied.
   func write(to repository: BackupRepository, _ options: BackupWriter.Options, trims: Hold)
@@ -88,17 +95,15 @@ struct NodeBackup {
     try await addSnapshots(to: writer)
     try await addTables(to: writer)
     try await checkBaselines(for: writer)
-    writer.manifest.time = node.loop.time.wall.milliseconds
     var cuts = try await log.cut()
-    guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
-    writer.manifest.epoch = epoch
-    writer.manifest.timeline = timeline
-    for topic in log.topics { writer.manifest.timelines[topic.id] = Int64(topic.timeline.id.value) }
+    writer.manifest.time = node.loop.time.wall.milliseconds
+    try writer.manifest.describe(log, cuts)
     let listing = try await stripes?.list()
     if let listing, let index = cuts.firstIndex(where: { $0.partition.id == listing.partition }) {
       cuts[index].end = listing.end
     }
     try await writer.add(cuts)
+    writer.manifest.momentDigest = try await log.momentDigest(in: writer.manifest)
     return listing?.stripes ?? []
   }
 
@@ -110,7 +115,7 @@ struct NodeBackup {
     for topic in Set(try Features.projections.map(\.topic)).sorted() where log.hasTopic(topic) {
       // A trim that had already begun may replace the baseline during the first look.
       guard try await check(topic) != nil, let problem = try await check(topic) else { continue }
-      writer.omit(
+      writer.manifest.omit(
         "the baseline of \(topic) \(problem); see \"If a baseline is damaged\" in docs/operating/history.md")
     }
   }
@@ -173,13 +178,13 @@ struct NodeBackup {
         {
           snapshots.append(snapshot)
         } else if !tables.canCompute(name) && !hasSnapshot {
-          writer.omit(
+          writer.manifest.omit(
             "the tables of \(name) are missing, and the log lacks their events; run `varve recover`")
         }
       }
     } catch {
       try Task.checkCancellation()
-      writer.omit("the declared tables cannot be copied: \(error)")
+      writer.manifest.omit("the declared tables cannot be copied: \(error)")
     }
     return snapshots
   }
@@ -220,7 +225,7 @@ struct NodeBackup {
       do {
         try await writer.add(stripe.backupKey, version: stripe.backupVersion, content: outcome.get())
       } catch let error as ChunkError {
-        if let path = try await stripes.path(of: stripe) { writer.omit("\(path) cannot be read: \(error)") }
+        if let path = try await stripes.path(of: stripe) { writer.manifest.omit("\(path) cannot be read: \(error)") }
       }
       return true
     }
@@ -238,46 +243,11 @@ struct NodeBackup {
   }
 
   private func addSecrets(to writer: BackupWriter) async throws {
-    let directory = ClusterDirectory(in: node.dataPath)
-    let secrets = try await node.blocking { try JoinFiles(directory).sharedFiles() }
-    for (name, content) in secrets {
+    let secrets = try await SecretsBackup(of: node.configuration, node.features())
+    for (name, content) in secrets.files.sorted(by: { $0.key < $1.key }) {
       try await writer.add(BackupEntry.Key(.secret, name), version: "", content: content)
     }
-    // Keys that do not fit the log must not let pruning remove the last backup with the right ones.
-    if log.hasTopic(try AccessDomain().topic),
-      let name = try await node.running(AccessFeature.self).firstLocked(
-        byKeyFile: secrets.first { $0.0 == Principals.keyFileName }?.1)
-    {
-      writer.omit(
-        "\(Principals.keyFileName) is missing or damaged, or is not the key of the principal \(name): \(Principals.keyAdvice)"
-      )
-    }
-    let accounts = SyncFeature.trialAccountsFileName
-    if !hasTrialAccounts(in: secrets.first { $0.0 == accounts }?.1) {
-      writer.omit("\(accounts) is missing or damaged: restore it from an earlier backup")
-    }
-    if let problem = await sealProblem() { writer.omit("\(KEKFile.name) is missing or damaged: \(problem)") }
-  }
-
-  /// False if the file of the trial accounts is damaged, or is missing although the running sync server has created it.
-  private func hasTrialAccounts(in document: ByteBuffer?) -> Bool {
-    guard let document else {
-      return !node.configuration.sync.hasTrialAccounts || node.serving?.started(SyncFeature.self) == nil
-    }
-    // The cause would not change the remedy.
-    return (try? TrialAccounts(parsing: document.readable, node.configuration.sync.trialAccounts)) != nil
-  }
-
-  /// The reason why the file in the data directory does not open the sync server's signing key.
-  private func sealProblem() async -> String? {
-    let federation = node.configuration.sync.federation
-    guard let spaces = blobs?.spaces, federation.keyEncryptionKeyFile == nil else { return nil }
-    let file = KEKFile(federation, data: node.dataPath)
-    let signer = FederationSigner(of: spaces, time: node.loop.time) { [pool = node.loop.pool] in
-      try await pool.perform { try file.load() }
-    }
-    do { _ = try await signer.primary() } catch { return "\(error)" }
-    return nil
+    for problem in try await secrets.problems(for: log, blobs?.spaces) { writer.manifest.omit(problem) }
   }
 }
 
@@ -304,15 +274,15 @@ extension LogDirectory {
   }
 }
 
-extension StoredStripe {
-  var backupKey: BackupEntry.Key { BackupEntry.Key(.stripe, "\(fileID)/\(index)") }
+extension FileStripe {
+  /// - Parameter file: the file that has written the stripe.
+  func backupKey(in file: UUID) -> BackupEntry.Key { BackupEntry.Key(.stripe, "\(file)/\(index)") }
   var backupVersion: String { "\(version) \(checksum)" }
+}
 
-  /// Returns the entry with this stripe's content, which another encoding of it has too.
-  func entry(among entries: [BackupEntry]) -> BackupEntry? {
-    entries.first { $0.version == backupVersion }
-      ?? entries.first { $0.bytes == contentBytes && $0.version.hasSuffix(" \(checksum)") }
-  }
+extension StoredStripe {
+  var backupKey: BackupEntry.Key { FileStripe(self).backupKey(in: fileID) }
+  var backupVersion: String { FileStripe(self).backupVersion }
 }
 
 extension ProjectionName {

@@ -9,7 +9,6 @@ package import Disk
 import EventLog
 import Features
 import FileService
-import Glibc
 import Namespace
 package import Node
 import NodeTables
@@ -24,6 +23,8 @@ package struct NodeRestore {
   private let source: RestoreSource
   private var configuration: NodeConfiguration
   private let data: FilePath
+  /// The configured location of the backups.
+  private let location: String?
   /// Nil if the files come from the backup. Otherwise `FilesRecovery` follows.
   private let keptDisks: Remains.Disks?
   private var observer: BackupObserver { source.repository.observer }
@@ -39,6 +40,9 @@ package struct NodeRestore {
     }
     self.source = source
     self.configuration = configuration
+    // A log that is being restored must not take records from other states of the backup.
+    self.configuration.backup = BackupConfiguration()
+    location = try configuration.backup.location.map(BackupConfiguration.absolute)
     data = try FilePath(absolute: configuration.data)
     if exchange(&self.configuration.eventLog.engine, with: .segments) == .kafka {
       source.repository.observer.warn(
@@ -96,11 +100,9 @@ package struct NodeRestore {
       }
     }
     // The node then refuses to go on in an empty directory, such as the mount point of the missing backups.
-    if let location = try configuration.backup.location.map(BackupConfiguration.absolute),
-      location == source.repository.location
-    {
-      try LastBackup(id: source.last.id, time: source.last.time, verified: 0, location: location).store(
-        in: data)
+    if let location, location == source.repository.location {
+      let point = source.last.point
+      try LastBackup(id: point, time: min(point.milliseconds, source.last.time), verified: 0, location: location).store(in: data)
     }
     try target.finish(alsoUnmarking: Array(disks.values))
   }
@@ -109,9 +111,8 @@ package struct NodeRestore {
   package static func replay(_ names: [String], of source: RestoreSource) async throws -> [String] {
     let files = LocalFileSystem()
     let projections = try names.map { try Features.projection(named: $0) }
-    let temporary = FilePath(getenv("TMPDIR").map { String(cString: $0) } ?? "/tmp")
     var configuration = NodeConfiguration()
-    configuration.data = try files.createTemporaryDirectory(in: temporary, prefix: "varve-backup-").string
+    configuration.data = try files.createTemporaryDirectory(in: .temporaryDirectory, prefix: "varve-backup-").string
     return try await withCleanup {
       let restore = try NodeRestore(source, into: configuration)
       let topics = try await restore.restoreLog { topic in
@@ -251,40 +252,41 @@ package struct NodeRestore {
       logger: context.logger(FilesFeature.name)
     ).replaceLostNodes()
     let service = try await features.running(FilesFeature.self).service
-    let entries = source.entries(of: .stripe)
-    try await rollBackEditedFiles(StripeBackup(service), entries, log)
+    let backup = try StripeRestore(from: source, for: log)
+    let entries = backup.entries
+    let hasLostRecords = source.losses > 0
+    try await rollBackEditedFiles(StripeBackup(service), backup, log)
     let advance = observer.begin("restoring files", entries.values.reduce(0) { $0 + $1[0].bytes })
     let unnamed = LockedValue(Set(entries.keys.map { FilePath($0).parent.string }))
-    let incomplete = try await StripeBackup(service).restore { [source] stripe in
+    let incomplete = try await StripeBackup(service).restore { stripe in
       unnamed.withLock { _ = $0.remove("\(stripe.fileID)") }
       defer { advance(stripe.contentBytes) }
-      return try await source.content(of: stripe, among: entries)
+      return try await backup.content(of: stripe)
     }
-    if source.losses > 0, source.moment == nil, case let count = unnamed.withLock({ $0.count }), count > 0 {
+    if hasLostRecords, source.moment == nil, case let count = unnamed.withLock({ $0.count }), count > 0 {
       try source.lose("the content of \(count.counted("file")), which the restored log does not name")
     }
     for path in incomplete {
-      try source.lose("\(path): its content is damaged or missing in the backups that were read")
+      if backup.hasMetDamage {
+        try source.lose("\(path): its content is damaged or missing in the backups that were read")
+      } else {
+        source.lack("\(path), whose content has not reached the backup; delete the file, or write it again")
+      }
     }
   }
 
-  /// If a file was edited in place before and after the moment, neither backup has its content of that moment. The file then gets its
-  /// content of the earlier backup.
-  private func rollBackEditedFiles(
-    _ stripes: StripeBackup, _ entries: [String: [BackupEntry]], _ log: EventLog
-  ) async throws {
+  /// If the last edits of a file have not reached the backup, the file gets its content of the last cut that has all content. A mix of
+  /// two versions would corrupt a database.
+  private func rollBackEditedFiles(_ stripes: StripeBackup, _ backup: StripeRestore, _ log: EventLog) async throws {
     let domain = try NamespaceDomain()
     let earlier = source.manifests[0]
-    let topicID = try log.topic(domain.topic).id
-    guard source.manifests.count == 2,
-      let end = earlier.partitions.first(where: { $0.topicID == topicID })?.end,
+    let topic = try log.topic(domain.topic)
+    let key = LogMoment.Key(topic.id, 0)
+    guard let end = earlier.contentEnds[key] ?? (source.manifests.count == 2 ? earlier.end(of: key) : nil),
       try await Baseline.current(of: domain.topic, in: log.events)?.positions[PartitionID(domain.topic, 0)]
         ?? 0 <= end
     else { return }
-    let edited = try await stripes.files { stripe in
-      if stripe.entry(among: entries[stripe.backupKey.name] ?? []) != nil { return false }
-      return try await source.content(of: stripe, among: entries) == nil
-    }
+    let edited = try await stripes.files { try await !backup.has($0) }
     if edited.isEmpty { return }
     let folder = try LocalFileSystem().createTemporaryDirectory(in: data, prefix: ".tmp-")
     try await TemporaryEventLoop.with { loop in
@@ -293,9 +295,7 @@ package struct NodeRestore {
         try await Replay(domain, from: log.events).run(into: tables, to: .offset(LogOffset(end)))
         for file in edited {
           guard let path = try await stripes.rollBack(file, to: tables) else { continue }
-          try source.lose(
-            "the edits of \(path) after the backup \(earlier.id), because they were overwritten before the next backup; only its content of that earlier backup is left"
-          )
+          source.lack("the last edits of \(path), which have not reached the backup; the file has its earlier content")
         }
       } cleanup: {
         try await tables.close()

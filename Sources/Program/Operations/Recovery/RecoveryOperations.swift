@@ -20,7 +20,7 @@ import Sync
 package enum RecoveryOperations {
   /// A location or a key that is nil is taken from the section `backup` of the configuration.
   package struct Request: Codable, Sendable {
-    /// The name of a backup; nil to go on without one.
+    /// The name of a point, which is read with its increments; nil to go on without a backup.
     package var backup: String?
     package var location, encryptionKey: String?
 
@@ -33,7 +33,7 @@ package enum RecoveryOperations {
   }
 
   package static let complete = NodeOperation(
-    "recover", .post, "/recovery", right: .owner, "Take lost content of files and lost tables from a backup.",
+    "recover", .post, "/recovery", right: .owner, "Verify the data, and take what is lost from a backup.",
     example: Request(), kind: .job, audit: .attempted, subject: ["backup"]
   ) { (request, call) -> Report in
     if let refusal = call.node.notLeader { throw refusal }
@@ -43,15 +43,12 @@ package enum RecoveryOperations {
     var configuration = call.node.configuration.backup
     if let key = request.encryptionKey { configuration.encryptionKey = Secret(key) }
     return try await configuration.withRepository(at: request.location, call.backupObserver) { repository in
-      try await RecoveryCompletion(
-        features,
-        from: RestoreSource(from: repository, backup: id, acceptsLoss: true).withLastCompleteBackup()
-      ).run()
+      try await RecoveryCompletion(features, from: RestoreSource(allCopiesIn: repository, from: id)).run()
     }
   }
 }
 
-/// Adds to a node with an intact log what it has lost beside the log. It replaces nothing that can still be read.
+/// Verifies the data of a node that has kept its log, and adds what the node has lost. It replaces nothing that can still be read.
 package struct RecoveryCompletion {
   private static let namedFilesMaximum = 20
 
@@ -66,14 +63,9 @@ package struct RecoveryCompletion {
   package func run() async throws -> RecoveryOperations.Report {
     let log = try await features.running(LogFeature.self)
     var report = RecoveryOperations.Report()
-    for partition in log.topics.flatMap(\.partitions) {
-      guard let cause = partition.openingFailure.map({ "\($0)" }) ?? partition.damage.map({ "\($0)" }) else {
-        continue
-      }
-      report.lost.append("\(partition.id) is damaged: \(cause)")
-    }
+    try await verify(log, &report)
     try await restoreTables(of: log, &report)
-    if log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(&report) }
+    if log.hasTopic(try NamespaceDomain().topic) { try await restoreFiles(of: log, &report) }
     if let configuration = features.configuration, log.hasTopic(try SyncDomain().topic) {
       let (restored, lost) = try await BlobBackup(in: features, configuration).restoreMissing(from: source)
       if restored > 0 { report.restored.append(restored.counted("blob") + " of the sync server") }
@@ -84,17 +76,37 @@ package struct RecoveryCompletion {
     return report
   }
 
-  private func restoreFiles(_ report: inout RecoveryOperations.Report) async throws {
+  /// Reads every record, and heals the damage from the backup.
+  private func verify(_ log: EventLog, _ report: inout RecoveryOperations.Report) async throws {
+    let backup = source.map { BackupRecords(of: $0, time: features.context.time) }
+    // A partition that refuses appends is not read, so it has to heal first.
+    var damaged = log.partitions.filter { $0.damage != nil }
+    await log.heal(isUrgent: true, from: backup)
+    guard await LogScrubber.check(log, where: { _, _ in true }) else { throw CancellationError() }
+    damaged += log.partitions.filter { $0.damage != nil }
+    await log.heal(isUrgent: true, from: backup)
+    report.restored += Set(damaged.filter { $0.damage == nil }.map(\.id)).sorted().map {
+      "the damaged records of \($0)"
+    }
+    report.lost += log.partitions.compactMap { $0.damage?.description }
+    report.lost += try await log.partitionsBehindLastMoment().map {
+      "\($0.partition) has lost its last \($0.records.counted("record")), which the node had acknowledged"
+    }
+    guard let head = source?.last,
+      case .isSetBack(let evidence) = Continuity(of: try await LogOutline(of: log, comparedWith: head), after: head)
+    else { return }
+    report.lost.append("the backup has \(evidence) that the log lacks; --from-backup restores them")
+  }
+
+  private func restoreFiles(of log: EventLog, _ report: inout RecoveryOperations.Report) async throws {
     guard features.configuration.map(FilesFeature.isEnabled) == true else {
       throw CommandFailure(
         .configuration, "the log has a file system, but the configuration names no disks",
         hint: "pass the node's configuration with --config")
     }
     let stripes = StripeBackup(try await features.running(FilesFeature.self).service)
-    let entries = source?.entries(of: .stripe) ?? [:]
-    let (restored, lost) = try await stripes.restoreUnreadable {
-      try await source?.content(of: $0, among: entries)
-    }
+    let backup = try source.map { try StripeRestore(from: $0, for: log) }
+    let (restored, lost) = try await stripes.restoreUnreadable { try await backup?.content(of: $0) }
     if restored > 0 { report.restored.append("the lost content of \(restored.counted("file"))") }
     report.lost += lost.prefix(Self.namedFilesMaximum).map { "\($0) has too few chunks" }
     if case let rest = lost.count - Self.namedFilesMaximum, rest > 0 {
@@ -128,38 +140,3 @@ package struct RecoveryCompletion {
   }
 }
 
-extension RestoreSource {
-  /// Returns nil if the backups lack the stripe, or have it damaged.
-  func content(of stripe: StoredStripe, among entries: [String: [BackupEntry]]) async throws -> ByteBuffer? {
-    do {
-      guard let entry = stripe.entry(among: entries[stripe.backupKey.name] ?? []) else {
-        return try await merged(stripe, among: entries)
-      }
-      return try await repository.content(of: entry)
-    } catch let damage as BackupDamage {
-      repository.observer.warn(damage.description)
-      return nil
-    }
-  }
-
-  /// A node merges patches into their stripe, so a stripe can be newer than a backup that has all its bytes.
-  private func merged(_ stripe: StoredStripe, among entries: [String: [BackupEntry]]) async throws
-    -> ByteBuffer?
-  {
-    guard let base = entries[stripe.backupKey.name]?.last, base.bytes == stripe.contentBytes else {
-      return nil
-    }
-    let patches = StripeIndex.patches(of: stripe.index).prefix(base.bytes / StripeIndex.blockBytes + 1)
-      .compactMap { index in
-        entries["\(stripe.fileID)/\(index)"]?.last.map { (start: StripeIndex.start(of: index), entry: $0) }
-      }
-    if patches.isEmpty { return nil }
-    var bytes = [UInt8](try await repository.content(of: base))
-    for (start, entry) in patches where start + entry.bytes <= bytes.count {
-      bytes.replaceSubrange(
-        start..<start + entry.bytes, with: [UInt8](try await repository.content(of: entry)))
-    }
-    let content = ByteBuffer(bytes)
-    return CRC32.checksum(of: content.readable) == stripe.checksum ? content : nil
-  }
-}

@@ -3,7 +3,7 @@ import Chunks
 import CommandLine
 import Core
 import Disk
-import EventLog
+package import EventLog
 import Features
 import FileService
 import LogReplication
@@ -16,6 +16,8 @@ package struct Survey: Sendable {
   package private(set) var remains = Remains()
   /// For the operator, with a heading such as `disks`.
   package private(set) var findings: [(subject: String, text: String)] = []
+  /// The numbers of records that only the log has, by topic.
+  package private(set) var laterRecords: [TopicName: Int] = [:]
 
   private let configuration: NodeConfiguration
   private let backup: Manifest?
@@ -43,9 +45,14 @@ package struct Survey: Sendable {
     findings.append(
       (
         "backup",
-        backup.map { "\($0.id), of a \($0.source)\($0.omissions.isEmpty ? "" : ", incomplete")" } ?? "none"
+        backup.map(Self.describe) ?? "none"
       ))
     if !remains.isRunning { try await examineCluster() }
+  }
+
+  private static func describe(_ backup: Manifest) -> String {
+    "\(backup.point), of a \(backup.source), with changes up to \(BackupID(milliseconds: backup.time).time)"
+      + (backup.omissions.isEmpty ? "" : ", incomplete")
   }
 
   // MARK: The log
@@ -88,42 +95,24 @@ package struct Survey: Sendable {
       remains.log = isUsed || remains.isMember ? .unrelated : .lost
       return
     }
-    // A later timeline has given up those records on purpose, and a running follower may just be behind.
-    if try remains.isRunning || hasTimeline(after: backup) { return }
-    compare(ends, of: topics, with: backup)
-  }
-
-  private func hasTimeline(after backup: Manifest) throws -> Bool {
-    let directory = ClusterDirectory(in: configuration.dataPath)
-    if remains.isMember {
-      return try directory.leadership().epoch >= backup.epoch + Leadership.recoveryEpochs
-    }
-    return try RestoredLog.epoch(of: directory.log, files: files) > backup.epoch
+    // A running follower may just be behind.
+    if remains.isRunning { return }
+    compare(try LogOutline(of: log, comparedWith: backup), with: backup)
   }
 
   private static func isWrittenByStart(_ topic: TopicName) -> Bool {
     topic.text.hasPrefix("varve.") || topic.text == CopiedTopic.cluster.rawValue
   }
 
-  private mutating func compare(
-    _ ends: [PartitionID: Int64], of topics: [TopicDescription], with backup: Manifest
-  ) {
-    let names = Dictionary(topics.map { ($0.id, $0.name) }) { first, _ in first }
-    var lacking = 0
-    var later = 0
-    for extent in backup.partitions {
-      // The disks of a single node complete the topics of which they have copies.
-      guard let name = names[extent.topicID], remains.isMember || CopiedTopic(rawValue: name.text) == nil,
-        let end = ends[PartitionID(name, extent.index)], end != .max
-      else { continue }
-      if end < extent.end { lacking &+= Int(extent.end - end) } else { later &+= Int(end - extent.end) }
-    }
-    if lacking > 0 { remains.log = .behindBackup }
+  private mutating func compare(_ log: LogOutline, with backup: Manifest) {
+    let continuity = Continuity(of: log, after: backup)
+    if case .isSetBack = continuity { remains.log = .behindBackup }
+    let (later, lacking) = log.differences(from: backup)
+    // After a restore or a repair, the same offsets have other records.
+    if continuity != .departs { laterRecords = later.filter { !Self.isWrittenByStart($0.key) } }
+    func sum(_ counts: [TopicName: Int]) -> Int { counts.filter { $0.key != .moments }.values.reduce(0, &+) }
     findings.append(
-      (
-        "",
-        "the log has \(later.counted("record")) from after the backup, and lacks \(lacking) that the backup has"
-      ))
+      ("", "the log has \(sum(later).counted("record")) from after the backup, and lacks \(sum(lacking)) that the backup has"))
   }
 
   // MARK: The disks

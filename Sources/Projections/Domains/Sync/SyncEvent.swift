@@ -1,4 +1,5 @@
-import Core
+package import Core
+package import EventLog
 public import Projections
 public import Protobuf
 
@@ -123,5 +124,20 @@ enum EventKey {
     case .addFederationKey, .promoteFederationKey, .deactivateFederationKey: keys
     case .countUsage(let usage, _): peer(usage.domain)
     }
+  }
+}
+
+extension SyncEvent {
+  /// Returns the files that the first events in a range have recorded, and the offset of the next page.
+  package static func recordedFiles(in offsets: Range<Int64>, of partition: Partition) async throws -> (
+    files: [(offset: Int64, space: UUID, id: UUID, cursor: Int64, size: Int)], next: Int64
+  ) {
+    let (events, next) = try await page(of: partition, in: offsets)
+    var files: [(offset: Int64, space: UUID, id: UUID, cursor: Int64, size: Int)] = []
+    for case (let offset, .fileRecorded(let event)) in events {
+      guard let space = UUID(bytes: event.spaceID.readable), let id = UUID(bytes: event.fileID.readable) else { continue }
+      files.append((offset, space, id, event.cursor, Int(clamping: event.size)))
+    }
+    return (files, next)
   }
 }

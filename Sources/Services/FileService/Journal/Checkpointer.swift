@@ -137,7 +137,9 @@ final class Checkpointer: Sendable {
   func run() async {
     await running.lock()
     defer { running.unlock() }
+    await garbage.reading.lock()
     let entries = garbage.takeAll()
+    garbage.reading.unlock()
     let end = end
     if entries.isEmpty && state.withLock({ $0.completeMark?.topic }) == end {
       // A file whose commit keeps failing may have stripes that wait for a sync.

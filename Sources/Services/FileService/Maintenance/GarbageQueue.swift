@@ -9,6 +9,9 @@ final class GarbageQueue: Sendable {
   private let entries = LockedValue<[StoredStripe]>([])
 
   let hold = Hold()
+  /// Held while stripes are read for the backup. Unlike `hold`, it only delays the next removal, and so fails no write that needs
+  /// the space.
+  let reading = AsyncMutex()
 
   var isHeld: Bool { hold.isHeld }
 

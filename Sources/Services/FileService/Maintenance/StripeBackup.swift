@@ -1,14 +1,13 @@
 package import Chunks
 import CommandLine
 package import Core
-import Damage
 package import Database
 import Disk
 package import EventLog
 import FileInterface
 import Namespace
 import Projections
-import Runtime
+package import Runtime
 
 /// Reads the content of all files for a backup, and restores the content from a backup. A backup has the
 /// content of stripes instead of their chunks, so it needs no space for parity, and can be restored to other
@@ -64,6 +63,55 @@ package struct StripeBackup: Sendable {
         stripe = moved
       }
     }
+  }
+
+  /// The mutex that keeps the chunks of replaced stripes on their disks for a moment.
+  package var removals: AsyncMutex { service.garbage.reading }
+
+  /// Returns the new versions of stripes that the first events in a range name, and the offset of the next page.
+  package func newStripes(in offsets: Range<Int64>, of partition: Partition) async throws -> (
+    stripes: [(offset: Int64, stripe: StoredStripe)], next: Int64
+  ) {
+    let (events, next) = try await NamespaceEvent.page(of: partition, in: offsets)
+    let stripes = try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      var found: [(offset: Int64, stripe: StoredStripe)] = []
+      for (offset, event) in events {
+        for listed in try await Self.newStripes(of: event, queries) {
+          found.append((offset, service.location(of: listed.stripe, in: listed.file)))
+        }
+      }
+      return found
+    }
+    return (stripes, next)
+  }
+
+  private static func newStripes(of event: NamespaceEvent, _ queries: NamespaceQueries)
+    async throws(DatabaseError) -> [(stripe: FileStripe, file: StoredInode)]
+  {
+    switch event {
+    case .written(let event):
+      // A shared stripe was new when its original was written.
+      let stripes = event.stripes.map(FileStripe.init(stored:)).filter { $0.origin == nil }
+      guard !stripes.isEmpty, let file = try await queries.inode(InodeNumber(event.inode)) else { return [] }
+      return stripes.map { ($0, file) }
+    case .stripesMoved(let event) where !event.replaced.isEmpty:
+      let owner = try await queries.inode(InodeNumber(event.inode))?.attributes.fileID
+      guard let origin = UUID(bytes: event.origin.readable) ?? owner else { return [] }
+      var found: [(stripe: FileStripe, file: StoredInode)] = []
+      for stripe in event.stripes {
+        guard let listed = try await queries.stripe(of: origin, index: stripe.index, version: stripe.version)
+        else { continue }
+        found.append((listed.stripe, listed.file))
+      }
+      return found
+    default: return []
+    }
+  }
+
+  /// Reads a stripe of `newStripes`; nil if its chunks have been removed since. The caller holds `removals`.
+  package func contentIfKept(of stripe: StoredStripe) async throws -> ByteBuffer? {
+    guard let located = try await locate(stripe) else { return nil }
+    return try await content(of: located)
   }
 
   private func locate(_ stripe: StoredStripe) async throws -> StoredStripe? {
@@ -188,8 +236,8 @@ package struct StripeBackup: Sendable {
     return paths.sorted()
   }
 
-  /// Rewrites the stripes that have lost more chunks than they have parity, while clients use the other
-  /// stripes. Only the files in the list of damage are read.
+  /// Rewrites the stripes that have lost more chunks than they have parity, while clients use the other stripes. A quick pass finds
+  /// the missing chunks first, and a second pass reads every byte.
   ///
   /// - Parameter content: returns nil for a stripe that the backup lacks.
   /// - Returns: the number of files that are whole again, and the paths of the files that are still
@@ -199,23 +247,27 @@ package struct StripeBackup: Sendable {
   {
     await service.chunks.checkDisks()
     if service.runStart.withLock({ $0.isOfRecoveredCluster }) { try await OrphanAdoption(service).run() }
-    let suspects = damagedFiles
-    var last = StripeID.start
     var restored = Set<String>()
     var lost = Set<String>()
-    while case let batch = try await service.batch(after: last), let end = batch.last {
-      try Task.checkCancellation()
-      for listed in try await unreadable(among: batch, reading: suspects) {
-        let stripe = service.location(of: listed.stripe, in: listed.file)
-        let name = try await path(of: stripe)
-        if let bytes = try await content(stripe) {
-          try await replace(listed, with: bytes)
-          if let name { restored.insert(name) }
-        } else if let name {
-          lost.insert(name)
+    for isDeep in [false, true] {
+      var last = StripeID.start
+      while case let batch = try await service.batch(after: last), let end = batch.last {
+        try Task.checkCancellation()
+        let issues = try await service.issues(
+          of: batch, isDeep ? .deep : .quick, repairs: false, replacesOffline: false)
+        for (listed, issues) in zip(batch, issues)
+        where issues.contains(where: { $0.kind == .unrecoverableStripe }) {
+          let stripe = service.location(of: listed.stripe, in: listed.file)
+          let name = try await path(of: stripe)
+          if let bytes = try await content(stripe) {
+            try await replace(listed, with: bytes)
+            if let name { restored.insert(name) }
+          } else if let name {
+            lost.insert(name)
+          }
         }
+        last = end.id
       }
-      last = end.id
     }
     if !restored.isEmpty { try await service.checkpointer.sync() }
     try await RedundancyMonitor(service).refresh(isExact: true)
@@ -232,27 +284,6 @@ package struct StripeBackup: Sendable {
         .unavailable, "the backup has lost content, but it cannot be written: \(error)",
         hint: "mount the missing disks, or replace them with `varve files disk add`, and run this again")
     }
-  }
-
-  /// The IDs of the files in the list of damage, or nil if the list has overflowed.
-  private var damagedFiles: Set<UUID>? {
-    let known = service.knownDamage.list
-    var files: Set<UUID> = []
-    for case .stripe(let origin, _, _) in known.all(.stripe).keys { files.insert(origin) }
-    return known[.unlistedStripes] == nil ? files : nil
-  }
-
-  private func unreadable(among batch: [ListedStripe], reading suspects: Set<UUID>?) async throws
-    -> [ListedStripe]
-  {
-    let groups = Dictionary(grouping: batch) { suspects?.contains($0.origin.fileID) ?? true }
-    var found: [ListedStripe] = []
-    for (isSuspect, group) in groups {
-      let issues = try await service.issues(
-        of: group, isSuspect ? .deep : .quick, repairs: false, replacesOffline: false)
-      found += zip(group, issues).filter { $1.contains { $0.kind == .unrecoverableStripe } }.map(\.0)
-    }
-    return found
   }
 
   private func path(of inode: InodeNumber) async throws(FileOperationError) -> String? {

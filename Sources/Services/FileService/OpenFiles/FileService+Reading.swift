@@ -199,7 +199,7 @@ extension StripeCoding {
 }
 
 extension FileStripe {
-  init(_ stripe: StoredStripe) {
+  package init(_ stripe: StoredStripe) {
     self.init(
       index: stripe.index, version: stripe.version, contentBytes: stripe.contentBytes,
       chunkBytes: stripe.shardBytes, dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks,

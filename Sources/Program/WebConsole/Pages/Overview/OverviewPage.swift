@@ -207,6 +207,7 @@ enum OverviewPage {
       ("Space", space),
       ("Last backup", backup),
     ]
+    if let lag = node.backupLagSeconds { facts.append(("Backup", .text("\(lag) s behind the log"))) }
     if showsAll(request) {
       facts.append(("Log", .code(node.log)))
       facts.append(("Tables", node.tables.map(Markup.code) ?? "not open"))

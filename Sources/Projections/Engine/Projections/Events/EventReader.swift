@@ -1,5 +1,5 @@
 package import Core
-import EventLog
+package import EventLog
 import Glibc
 import Protobuf
 
@@ -262,5 +262,28 @@ struct EventBatchReader<Event: DomainEvent>: Sendable {
     if next < extent.first.value || next > extent.end.value {
       throw .offsetOutOfRange(partition, requested: LogOffset(next), first: extent.first, end: extent.end)
     }
+  }
+}
+
+extension DomainEvent {
+  private static var eventsPerPage: Int { 1024 }
+
+  /// Reads the first events in a range of a partition, and returns the offset of the next page. Gaps and undecodable events are
+  /// skipped.
+  package static func page(of partition: Partition, in offsets: Range<Int64>) async throws(LogError) -> (
+    events: [(offset: Int64, event: Self)], next: Int64
+  ) {
+    var subscription = try partition.subscription(from: LogOffset(offsets.lowerBound))
+    var reader = EventReader<Self>(partition.id, gaps: .passAll)
+    var page = EventBatch<Self>(from: offsets.lowerBound)
+    while page.next < offsets.upperBound && page.events.count < eventsPerPage && page.failure == nil {
+      guard let batch = try await subscription.nextIfAny() else {
+        page.next = offsets.upperBound
+        break
+      }
+      reader.read(batch, into: &page, end: offsets.upperBound)
+    }
+    let events = zip(page.positions, page.events).map { (offset: $0.offset, event: $1) }
+    return (events, page.failure.map { $0.offset + 1 } ?? page.next)
   }
 }

@@ -1,0 +1,156 @@
+import Backup
+import Chunks
+import CommandLine
+import Core
+import EventLog
+import Features
+import FileService
+import LogReplication
+import Namespace
+import Node
+import Observability
+import Runtime
+import Sync
+
+/// Keeps the backup less than a second behind the log of the leader. It starts before everything that writes, because a node that has
+/// been set back behind its backup must take no writes.
+struct ShippingFeature: NodeFeature {
+  static let name = "shipping"
+  static let loggingModule = BackupFeature.name
+  /// The time after which a node begins to lead although its backup has not responded. The shipper then compares the two later.
+  private static let checkTimeout = Duration.seconds(3)
+
+  private let configuration: NodeConfiguration
+  private let shipper = LockedValue<LogShipper?>(nil)
+
+  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    configuration.backup.location == nil ? "backup.location" : nil
+  }
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+    self.configuration = configuration
+    context.metrics.gauge(
+      "varve_backup_lag_seconds", help: "Time by which the backup is behind the leader.", labels: ["kind"]
+    ) { [shipper] in
+      guard let lag = shipper.withLock({ $0 })?.lag else { return [] }
+      return [(["records"], lag.records / .seconds(1)), (["content"], lag.content / .seconds(1))]
+    }
+  }
+
+  func start(_ scope: FeatureScope) async throws -> LogShipper {
+    let log = try await scope.need(LogFeature.self)
+    let backup = configuration.backup
+    let shipper = LogShipper(
+      of: log, source: NodeContent(configuration, scope.features, log),
+      bytesPerSecond: backup.rate ?? BackupConfiguration.servingRate, time: scope.time, logger: scope.logger)
+    guard scope.isServing else { return shipper }
+    self.shipper.withLock { $0 = shipper }
+    let observer = BackupObserver { [logger = scope.logger] in
+      logger.warning("backup warning", ["cause": .string($0)])
+    }
+    let head = readHead(observer, scope)
+    let leading = AsyncStream.makeStream(of: Never.self)
+    try await scope.whenLeading {
+      defer { leading.continuation.finish() }
+      guard let (head, location) = try await head() else { return }
+      try await shipper.requireCurrent(head, at: location)
+    }
+    scope.run {
+      for await _ in leading.stream {}
+      try Task.checkCancellation()
+      try await shipper.run { try await backup.withRepository(at: nil, observer, $0) }
+    }
+    scope.reportHealth { shipper.problem.map { .degraded(reason: $0) } ?? .ready }
+    log.beforeDeletingTopic { await shipper.flush() }
+    scope.onStop { _ in
+      log.beforeDeletingTopic(nil)
+      await shipper.flushBeforeStop(scope)
+    }
+    return shipper
+  }
+
+  /// Begins to read the head of the backup, and returns a function that waits for it until `checkTimeout` has passed. A follower
+  /// reads the head at its start too, so that a slow location never delays a failover.
+  private func readHead(_ observer: BackupObserver, _ scope: FeatureScope)
+    -> @Sendable () async throws -> (BackupHead, location: String)?
+  {
+    let outcome = LockedValue<(BackupHead, location: String)??>(nil)
+    let deadline = scope.time.monotonic.advanced(by: Self.checkTimeout)
+    let reading = Task { [backup = configuration.backup] in
+      // The shipper meets the same error again, and reports it.
+      let found = try? await backup.withRepository(at: nil, observer) { repository in
+        try await repository.head().map { ($0, location: repository.location) }
+      }
+      outcome.withLock { $0 = .some(found) }
+    }
+    scope.onStop { _ in
+      reading.cancel()
+      await reading.value
+    }
+    return { [time = scope.time] in
+      while outcome.withLock({ $0 == nil }) && time.monotonic < deadline {
+        try await time.sleep(for: .milliseconds(5))
+      }
+      return outcome.withLock { $0 ?? nil }
+    }
+  }
+}
+
+extension LogShipper {
+  /// In a cluster, the next leader ships the rest, and must not wait for the backup.
+  func flushBeforeStop(_ scope: FeatureScope) async {
+    if scope.features.clusterStatus?.leadership.inSync.count ?? 1 <= 1 { await flush() }
+  }
+}
+
+/// The content of files, the blobs and the keys of a running node, as its shipper needs them.
+private struct NodeContent: ShippingSource {
+  private let configuration: NodeConfiguration
+  private let features: Features
+  private let log: EventLog
+
+  init(_ configuration: NodeConfiguration, _ features: Features, _ log: EventLog) {
+    self.configuration = configuration
+    self.features = features
+    self.log = log
+  }
+
+  private var stripes: StripeBackup? { features.started(FilesFeature.self).map { StripeBackup($0.service) } }
+
+  var removals: AsyncMutex? { stripes?.removals }
+
+  func namesContent(_ topic: TopicName) -> Bool {
+    topic.text == NamespaceDomain.topicText || topic.text == SyncDomain.topicText
+  }
+
+  func content(in offsets: Range<Int64>, of partition: Partition) async throws -> (
+    content: [NamedContent], next: Int64
+  )? {
+    guard partition.id.topic.text == NamespaceDomain.topicText else {
+      return try await BlobBackup(running: features)?.newBlobs(in: offsets, of: partition)
+    }
+    guard let stripes else { return nil }
+    let page = try await stripes.newStripes(in: offsets, of: partition)
+    let content = page.stripes.map { offset, stripe in
+      NamedContent(at: offset, stripe.backupKey, version: stripe.backupVersion, bytes: stripe.contentBytes) {
+        try await stripes.contentIfKept(of: stripe)
+      }
+    }
+    return (content, page.next)
+  }
+
+  func describe(_ manifest: inout Manifest) async throws {
+    manifest.source = configuration.isInCluster ? .cluster : .node
+    manifest.nodes = features.clusterStatus?.leadership.roster.nodes.map { "\($0.address)" } ?? []
+    if let blobs = BlobBackup(running: features) { manifest.hasBlobs = blobs.hasOwnStore }
+  }
+
+  func secrets(unless known: [String: ByteBuffer]?) async throws -> [String: ByteBuffer]? {
+    let secrets = try await SecretsBackup(of: configuration, features)
+    // Until the services have started, a key cannot be checked.
+    guard secrets.files != known, features.started(BackupFeature.self) != nil else { return nil }
+    let spaces = BlobBackup(running: features)?.spaces
+    // The next point reports the problem. A service that is waiting must not hold up the records either.
+    return (try? await secrets.problems(for: log, spaces))?.isEmpty == true ? secrets.files : nil
+  }
+}

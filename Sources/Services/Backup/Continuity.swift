@@ -1,0 +1,197 @@
+package import CommandLine
+import Core
+package import EventLog
+
+/// The facts about a log that are compared with its backup.
+package struct LogOutline: Sendable {
+  package struct Topic: Sendable {
+    let name: TopicName
+    let timeline: TopicTimeline
+    /// The end of each partition; nil if damage hides the end.
+    let ends: [Int64?]
+    /// True if a tool has marked the topic of a closed log for a new timeline.
+    var isMarked = false
+
+    package init(_ name: TopicName, _ timeline: TopicTimeline, ends: [Int64?]) {
+      self.name = name
+      self.timeline = timeline
+      self.ends = ends
+    }
+  }
+
+  package var topics: [UUID: Topic] = [:]
+  package var topicListEnd: Int64 = 0
+  /// See `Manifest.timeline`.
+  package var restoreEpoch: Int32 = 0
+  /// The log's own `Manifest.momentDigest` at the end of the backup; 0 if it is unknown.
+  package var momentDigest: UInt64 = 0
+
+  package init() {}
+
+  /// Describes an open log with all records that were committed before the call.
+  package init(of log: EventLog, comparedWith backup: Manifest) async throws {
+    try await log.passBarrier()
+    try await log.applyCommitted()
+    topicListEnd = log.topicList.extent().end.value
+    restoreEpoch = log.restoreEpoch
+    for topic in log.topics {
+      let ends = topic.partitions.map { $0.openingFailure == nil ? $0.extent().end.value : nil }
+      topics[topic.id] = Topic(topic.name, topic.timeline, ends: ends)
+    }
+    momentDigest = try await log.momentDigest(in: backup)
+  }
+
+  /// Describes a closed log. It blocks.
+  package init(of log: LogDirectory, comparedWith backup: Manifest) throws {
+    let marks = try TopicTimelineMarks(in: log.path, files: log.files).topics()
+    let timelines = try log.timelines()
+    topicListEnd = try log.partition(PartitionID(.metadata, 0)).extent().end.value
+    for topic in try log.topics() {
+      guard let timeline = timelines[topic.name] else { continue }
+      let missing = try log.missingPartitions(of: topic.name)
+      // The last step of a recovery heals or reports a partition that cannot be read.
+      let ends = topic.partitions.map { id in
+        missing.contains(id) ? 0 : try? log.partition(id, of: topic).extent().end.value
+      }
+      topics[topic.id] = Topic(topic.name, timeline, ends: ends)
+      topics[topic.id]?.isMarked = !marks.isDisjoint(with: [topic.name.text, TopicName.metadata.text])
+      guard topic.name == .moments, let end = backup.end(of: LogMoment.Key(topic.id, 0)), end > 0 else { continue }
+      // The record may have been deleted or damaged since, and then shows nothing.
+      var reader = try? log.partition(topic.partitions[0], of: topic).reader(from: .offset(LogOffset(end - 1)))
+      if let batch = try? reader?.next() { momentDigest = try batch.digest(at: end - 1) }
+    }
+    restoreEpoch = backup.timeline
+  }
+
+  /// The records of each topic that the log has after the end of a backup, and that the backup has after the end of the log.
+  package func differences(from backup: Manifest) -> (later: [TopicName: Int], lacking: [TopicName: Int]) {
+    let known = Dictionary(backup.partitions.map { ($0.key, $0.end) }) { first, _ in first }
+    var later: [TopicName: Int] = [:]
+    var lacking: [TopicName: Int] = [:]
+    for (id, topic) in topics where !topic.name.isJournal {
+      for case (let index, let end?) in topic.ends.enumerated() {
+        let difference = Int(end - (known[LogMoment.Key(id, index)] ?? 0))
+        if difference > 0 { later[topic.name, default: 0] &+= difference }
+        if difference < 0 { lacking[topic.name, default: 0] &-= difference }
+      }
+    }
+    // Only a longer list of topics can have recorded a deletion.
+    guard topicListEnd <= backup.end(of: LogMoment.Key(RestoredLog.topicListID, 0)) ?? 0 else {
+      return (later, lacking)
+    }
+    for extent in backup.partitions where topics[extent.topicID]?.ends.count ?? 0 <= extent.index {
+      guard let name = backup.topicNames[extent.topicID], extent.end > extent.first else { continue }
+      lacking[name, default: 0] &+= Int(extent.end - extent.first)
+    }
+    return (later, lacking)
+  }
+}
+
+/// The relation of a log to the newest state of its backup. The writer of points, the shipper and a recovery all decide by it.
+///
+/// Within a timeline, a backup continues its predecessor: no end goes back, and no topic vanishes without a recorded deletion.
+package enum Continuity: Equatable, Sendable {
+  /// The log has all that the backup has.
+  case continues
+  /// A restore or a repair lies between the two. The log may replace the backup, but only at an operator's command.
+  case departs
+  /// The backup has records that the log has lost unnoticed, as when a machine returns to a snapshot.
+  case isSetBack(evidence: String)
+  /// The two have no topic in common.
+  case isUnrelated
+
+  package init(of log: LogOutline, after backup: Manifest) {
+    guard backup.origins.isEmpty || log.topics.keys.contains(where: { backup.topicNames[$0] != nil }) else {
+      self = .isUnrelated
+      return
+    }
+    var behind: Set<TopicName> = []
+    var hasForked = false
+    // `varve recover` raises the epoch by one if it keeps the log.
+    let keepsLog = (backup.timeline..<backup.epoch + BackupStamp.skippedEpochs).contains(log.restoreEpoch)
+    var departs = !keepsLog
+    for extent in backup.partitions {
+      guard let topic = log.topics[extent.topicID] else { continue }
+      let timeline = topic.timeline
+      let origin = TopicTimeline.ID(value: backup.timelines[extent.topicID] ?? 0) ?? timeline.id
+      // A timeline that began before the backup, and not from the backup's timeline, is one that the backup has left behind.
+      let isForked = topic.isMarked || timeline.descends(from: origin) || timeline.id != origin && timeline.beganAt > backup.time
+      let end = topic.ends.indices.contains(extent.index) ? topic.ends[extent.index] ?? .max : .max
+      let isShort = min(end, timeline.resumption(of: extent.end, in: extent.index, from: origin)) < extent.end
+      let hasOtherMoment =
+        topic.name == .moments && log.momentDigest != 0 && ![0, log.momentDigest].contains(backup.momentDigest)
+      if isForked { hasForked = true }
+      guard isShort || hasOtherMoment else { continue }
+      if isForked { departs = true } else { behind.insert(topic.name) }
+    }
+    if log.topicListEnd < backup.end(of: LogMoment.Key(RestoredLog.topicListID, 0)) ?? 0 {
+      if hasForked { departs = true } else { behind.insert(.metadata) }
+    }
+    guard !behind.isEmpty else {
+      self = departs ? .departs : .continues
+      return
+    }
+    let lacking = log.differences(from: backup).lacking.filter { $0.key != .moments }
+    let worst = lacking.max { ($0.value, $1.key) < ($1.value, $0.key) }
+    self = .isSetBack(
+      evidence: worst.map { "\($0.value.counted("record")) of \($0.key)" + (lacking.count > 1 ? ", and records of other topics," : "") }
+        ?? "changes")
+  }
+
+  private static let setBackReason = "set_back"
+
+  static func showsSetBack(_ error: any Error) -> Bool { (error as? CommandFailure)?.reason == setBackReason }
+
+  /// The error of a node that must not write to its backup; nil if the log continues the backup.
+  package func refusal(at location: String) -> CommandFailure? {
+    switch self {
+    case .continues: nil
+    case .departs:
+      CommandFailure(
+        .data, "a restore or a repair lies between this node and the newest backup in \(location)",
+        hint: "if this node is the one in use, run `varve backup create` once, and the backup goes on")
+    case .isSetBack(let evidence):
+      CommandFailure(
+        .data,
+        "the backup in \(location) has \(evidence) that this log lacks, so the node has been set back to an earlier state, or another node has taken its place",
+        hint:
+          "stop all nodes, and run `varve recover --from-backup` to get the records back; `varve recover --without-backup` gives them up",
+        reason: Self.setBackReason)
+    case .isUnrelated: Self.otherData(at: location)
+    }
+  }
+
+  static func otherData(at location: String) -> CommandFailure {
+    CommandFailure(
+      .data, "\(location) has the backups of other data",
+      hint: "restore from there first, or give these backups a location of their own")
+  }
+}
+
+extension EventLog {
+  /// The epoch of the last restore that the log has been through, or 0.
+  package var restoreEpoch: Int32 { unsortedTopics.map(\.restoreEpoch).max() ?? 0 }
+
+  /// Returns `Manifest.momentDigest` for the ends of a manifest.
+  package func momentDigest(in manifest: Manifest) async throws -> UInt64 {
+    guard hasTopic(.moments), case let topic = try topic(.moments),
+      let end = manifest.end(of: LogMoment.Key(topic.id, 0)), topic.partitions[0].damage == nil,
+      case let extent = topic.partitions[0].extent(), extent.first.value < end, end <= extent.end.value
+    else { return 0 }
+    var reader = try topic.partitions[0].subscription(from: LogOffset(end - 1))
+    do throws(LogError) {
+      guard let batch = try await reader.nextIfAny() else { return 0 }
+      return (try? batch.digest(at: end - 1)) ?? 0
+    } catch {
+      // The damage is reported, and must not stop the backup of all other topics.
+      guard error.isDamage else { throw error }
+      return 0
+    }
+  }
+}
+
+extension RecordBatch {
+  fileprivate func digest(at offset: Int64) throws -> UInt64 {
+    try records().first { $0.offset == offset }?.record.value.map(Piece.digest) ?? 0
+  }
+}

@@ -1,0 +1,80 @@
+import CommandLine
+import Core
+import EventLog
+import Runtime
+
+/// Writes the increments that continue a backup. After an error it must not be used again, since its last file may or may not exist.
+struct IncrementWriter {
+  /// A cut with more new bytes takes several files.
+  static let fileBytes = 16 << 20
+
+  let repository: BackupRepository
+  /// The state that the backup will have with the next increment.
+  var manifest: Manifest
+  /// The state in the last file, without its entries.
+  private var written: Manifest
+  private var number: Int
+  private var contents: [ByteBuffer] = []
+  private(set) var bytes = 0
+
+  init(after head: BackupHead, in repository: BackupRepository) {
+    self.repository = repository
+    manifest = head.manifest
+    manifest.omissions = []
+    written = manifest
+    number = head.nextIncrement
+  }
+
+  var hasChanges: Bool {
+    !manifest.entries.isEmpty || !written.isCut || manifest.partitions != written.partitions
+      || manifest.contentEnds != written.contentEnds || manifest.omissions != written.omissions
+  }
+
+  mutating func add(_ key: BackupEntry.Key, version: String, content: ByteBuffer) {
+    manifest.entries.append(BackupEntry(key: key, version: version, modified: 0))
+    contents.append(content)
+    bytes += content.count
+  }
+
+  /// - Parameter isCut: false if the partitions have not yet reached the ends that they had at one instant.
+  mutating func write(isCut: Bool) async throws {
+    manifest.id = BackupID(milliseconds: max(manifest.time, written.id.milliseconds + 1))
+    manifest.isCut = isCut
+    manifest.nextIncrement = number + 1
+    manifest.copiedBytes = bytes
+    let parts = try await repository.pool.blocking { [manifest, contents, number, codec = repository.codec] in
+      try Self.file(of: manifest, contents, number: number, codec)
+    }
+    let path = IncrementFile.path(of: number)
+    guard try await repository.store.create(parts, at: path, beside: BackupRepository.manifestFolder) else {
+      throw CommandFailure(.temporary, "another node has written \(repository.location)/\(path)")
+    }
+    manifest.entries = []
+    written = manifest
+    number += 1
+    contents = []
+    bytes = 0
+  }
+
+  private static func file(of manifest: Manifest, _ contents: [ByteBuffer], number: Int, _ codec: BackupCodec)
+    throws -> [ByteBuffer]
+  {
+    var manifest = manifest
+    var blocks: [ByteBuffer] = []
+    var position = 0
+    let pack = PackID(increment: number, id: manifest.id)
+    for (index, var rest) in contents.enumerated() {
+      while !rest.isEmpty {
+        let content = rest.split(min(rest.count, Piece.bytesMaximum))
+        let digest = Piece.digest(of: content)
+        let label = Piece.label(of: manifest.entries[index].key, in: pack, digest: digest)
+        let block = try codec.seal(content, in: manifest.id, label: label)
+        manifest.entries[index].pieces.append(
+          Piece(pack: pack, offset: position, storedBytes: block.count, bytes: content.count, digest: digest))
+        blocks.append(block)
+        position += block.count
+      }
+    }
+    return try codec.seal(manifest, number: number, pieces: blocks)
+  }
+}
