@@ -72,7 +72,7 @@ package struct BackupChain: Sendable {
       addContent(of: increment)
     }
     // The increments that were written while the point was being made may have earlier cuts than the point.
-    let ends = Dictionary(cut.partitions.map { ($0.key, $0.end) }) { first, _ in first }
+    let ends = cut.ends
     if increment.partitions.contains(where: { $0.end < ends[$0.key] ?? 0 }) { return true }
     advance(to: increment)
     return true

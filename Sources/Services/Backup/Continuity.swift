@@ -63,27 +63,32 @@ package struct LogOutline: Sendable {
     restoreEpoch = backup.timeline
   }
 
-  /// The records of each topic that the log has after the end of a backup, and that the backup has after the end of the log.
-  package func differences(from backup: Manifest) -> (later: [TopicName: Int], lacking: [TopicName: Int]) {
-    let known = Dictionary(backup.partitions.map { ($0.key, $0.end) }) { first, _ in first }
-    var later: [TopicName: Int] = [:]
-    var lacking: [TopicName: Int] = [:]
+  /// The numbers of records that the log has after some ends, or had at its last cut, by topic.
+  package func records(after ends: [LogMoment.Key: Int64], lastCut: LogMoment?) -> [TopicName: Int] {
+    var counts: [TopicName: Int] = [:]
     for (id, topic) in topics where !topic.name.isJournal {
-      for case (let index, let end?) in topic.ends.enumerated() {
-        let difference = Int(end - (known[LogMoment.Key(id, index)] ?? 0))
-        if difference > 0 { later[topic.name, default: 0] &+= difference }
-        if difference < 0 { lacking[topic.name, default: 0] &-= difference }
+      let isCutCurrent = !topic.isMarked && topic.timeline.beganAt < lastCut?.time ?? 0
+      for (index, end) in topic.ends.enumerated() {
+        let key = LogMoment.Key(id, index)
+        let count = Int(max(end ?? 0, isCutCurrent ? lastCut?.ends[key] ?? 0 : 0) - ends[key, default: 0])
+        if count > 0 { counts[topic.name, default: 0] &+= count }
       }
     }
+    return counts
+  }
+
+  /// The numbers of records that only a backup has, by topic. The recorded cuts do not count.
+  package func records(onlyIn backup: Manifest) -> [TopicName: Int] {
     // Only a longer list of topics can have recorded a deletion.
-    guard topicListEnd <= backup.end(of: LogMoment.Key(RestoredLog.topicListID, 0)) ?? 0 else {
-      return (later, lacking)
+    let mayHaveDeleted = topicListEnd > backup.topicListEnd
+    var counts: [TopicName: Int] = [:]
+    for extent in backup.partitions {
+      guard let name = backup.topicNames[extent.topicID], name != .moments else { continue }
+      let ends = topics[extent.topicID]?.ends ?? []
+      let end = ends.indices.contains(extent.index) ? ends[extent.index] : mayHaveDeleted ? nil : extent.first
+      if let end, end < extent.end { counts[name, default: 0] &+= Int(extent.end - end) }
     }
-    for extent in backup.partitions where topics[extent.topicID]?.ends.count ?? 0 <= extent.index {
-      guard let name = backup.topicNames[extent.topicID], extent.end > extent.first else { continue }
-      lacking[name, default: 0] &+= Int(extent.end - extent.first)
-    }
-    return (later, lacking)
+    return counts
   }
 }
 
@@ -124,14 +129,14 @@ package enum Continuity: Equatable, Sendable {
       guard isShort || hasOtherMoment else { continue }
       if isForked { departs = true } else { behind.insert(topic.name) }
     }
-    if log.topicListEnd < backup.end(of: LogMoment.Key(RestoredLog.topicListID, 0)) ?? 0 {
+    if log.topicListEnd < backup.topicListEnd {
       if hasForked { departs = true } else { behind.insert(.metadata) }
     }
     guard !behind.isEmpty else {
       self = departs ? .departs : .continues
       return
     }
-    let lacking = log.differences(from: backup).lacking.filter { $0.key != .moments }
+    let lacking = log.records(onlyIn: backup)
     let worst = lacking.max { ($0.value, $1.key) < ($1.value, $0.key) }
     self = .isSetBack(
       evidence: worst.map { "\($0.value.counted("record")) of \($0.key)" + (lacking.count > 1 ? ", and records of other topics," : "") }
@@ -188,6 +193,10 @@ extension EventLog {
       return 0
     }
   }
+}
+
+extension Manifest {
+  fileprivate var topicListEnd: Int64 { end(of: LogMoment.Key(RestoredLog.topicListID, 0)) ?? 0 }
 }
 
 extension RecordBatch {

@@ -182,6 +182,8 @@ package struct Manifest: Hashable, Sendable {
     point = id
   }
 
+  package var ends: [LogMoment.Key: Int64] { Dictionary(partitions.map { ($0.key, $0.end) }) { first, _ in first } }
+
   package func end(of partition: LogMoment.Key) -> Int64? { partitions.first { $0.key == partition }?.end }
 
   /// The entries with records, by the `folder` of their partition and in the order of their offsets.

@@ -7,6 +7,9 @@ package struct Remains: Sendable {
     case lost
     /// The backup, if there is one, has no record that the log lacks.
     case current
+    /// The backup has all that the log has, and more.
+    case outdated
+    /// Each of the two has records that the other lacks.
     case behindBackup
     /// The log and the backup have no topic in common.
     case unrelated
@@ -87,7 +90,7 @@ package enum RecoveryPlan: Equatable, Sendable {
     if remains.isMember && !remains.isRunning {
       self = .continueAlone
     } else {
-      self = remains.log == .lost && remains.hasBackup ? .restore(keepsDisks: keepsDisks) : .complete
+      self = [.lost, .outdated].contains(remains.log) && remains.hasBackup ? .restore(keepsDisks: keepsDisks) : .complete
     }
   }
 
@@ -113,7 +116,8 @@ package enum RecoveryPlan: Equatable, Sendable {
         .data, "this node has no copy of the log",
         hint: "run this command on a node that has a copy; if no such node is left, add --from-backup")
     case .lost: return nil
-    case .behindBackup:
+    case .outdated where !remains.isMember && !remains.isRunning && !remains.isOnKafka: return nil
+    case .outdated, .behindBackup:
       return CommandFailure(.data, "the backup has records that the data directory lacks", hint: choice)
     case .unrelated:
       return otherLog
@@ -121,7 +125,7 @@ package enum RecoveryPlan: Equatable, Sendable {
   }
 
   private static func refusal(ofDisks remains: Remains) -> CommandFailure? {
-    guard remains.log == .lost else { return nil }
+    guard [.lost, .outdated].contains(remains.log) else { return nil }
     let lastResort = "--from-backup sets the content of the disks aside, and restores the files of the backup"
     switch remains.disks {
     case .ofCluster:

@@ -24,7 +24,8 @@ package struct RestoreMoment: Sendable {
         .data, "that moment is after the backup, whose last change is from \(BackupID(milliseconds: last.time).time)",
         hint: "leave out --as-of to restore all that the backup has, or make a newer backup")
     }
-    let recorded = try await Self.recordedCuts(in: source)
+    let (recorded, damage) = try await source.recordedCuts()
+    if let damage { try source.lose("the latest moments that the node has recorded: \(damage)") }
     var found = recorded.moment(at: time, now: last.time)
     // Without thinning, a change is in a cut after at most one interval and one sync.
     let recordedUntil = found?.isCoarse == false ? time - 2000 : 0
@@ -57,24 +58,6 @@ package struct RestoreMoment: Sendable {
     }
   }
 
-  private static func recordedCuts(in source: RestoreSource) async throws -> MomentTable {
-    var table = MomentTable()
-    guard let id = source.last.topicNames.first(where: { $0.value == .moments })?.key else { return table }
-    do {
-      for entry in source.last.entries(of: .segment) where entry.key.name.hasPrefix("\(id)/0/") {
-        var splitter = BatchSplitter()
-        try await source.repository.read(entry) { piece in
-          var (bytes, headers) = try splitter.add(piece)
-          for header in headers { try table.apply(RecordBatch(validating: bytes.split(header.totalBytes))) }
-          return true
-        }
-      }
-    } catch let error where error is BackupDamage || error is RecordError {
-      try source.lose("the latest moments that the node has recorded: \(error)")
-    }
-    return table
-  }
-
   func end(of index: Int, in topicID: UUID) -> Int64 { cut.ends[LogMoment.Key(topicID, index)] ?? 0 }
 
   /// A line for each topic with records that the backup has and the restore leaves out, the largest number first.
@@ -91,5 +74,26 @@ package struct RestoreMoment: Sendable {
 
     return Array(gaps.prefix(Self.topicsMaximum)) + named
       + (rest > 0 ? ["the later records of \(rest.counted("other topic"))"] : [])
+  }
+}
+
+extension RestoreSource {
+  /// Returns the cuts that the node has recorded, as far as they are intact, and the damage that ends them.
+  package func recordedCuts() async throws -> (table: MomentTable, damage: String?) {
+    var table = MomentTable()
+    guard let id = last.topicNames.first(where: { $0.value == .moments })?.key else { return (table, nil) }
+    do {
+      for entry in last.entries(of: .segment) where entry.key.name.hasPrefix("\(id)/0/") {
+        var splitter = BatchSplitter()
+        try await repository.read(entry) { piece in
+          var (bytes, headers) = try splitter.add(piece)
+          for header in headers { try table.apply(RecordBatch(validating: bytes.split(header.totalBytes))) }
+          return true
+        }
+      }
+    } catch let error where error is BackupDamage || error is RecordError {
+      return (table, "\(error)")
+    }
+    return (table, nil)
   }
 }

@@ -106,6 +106,22 @@ public struct MomentTable: Sendable {
     return moment
   }
 
+  /// Returns the last cut before this log has gone another way than a copy with the table `other`; nil if the log has not.
+  ///
+  /// The copy may have thinned out a cut. Such a cut is foreign only if the copy has a cut with a higher number and an earlier time.
+  public func lastMoment(beforePartingFrom other: MomentTable) -> LogMoment? {
+    var next = 0
+    for (index, cut) in cuts.enumerated() {
+      while next < other.count && other.cuts[next].number < cut.number { next += 1 }
+      guard next < other.count else { return nil }
+      let known = other.cuts[next]
+      if known.number == cut.number ? known.time != cut.time : known.time < cut.time {
+        return prefix(index).latest ?? LogMoment(time: 0)
+      }
+    }
+    return nil
+  }
+
   /// Returns the table without the cuts after a time, for a log that is restored to that time.
   public func ending(at time: Int64, now: Int64) -> MomentTable {
     prefix(index(at: time, now: now).map { $0 + 1 } ?? 0)

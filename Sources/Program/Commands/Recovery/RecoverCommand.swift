@@ -97,7 +97,7 @@ struct RecoverCommand: DataCommand {
   private func recover(_ configuration: NodeConfiguration, from source: RestoreSource?, _ console: Console)
     async throws
   {
-    let survey = try await Survey(of: configuration, backup: source?.last)
+    let survey = try await Survey(of: configuration, backup: source)
     try show(survey.findings, console)
     if survey.remains.log == .unrelated && !prefersBackup { throw RecoveryPlan.otherLog }
     switch (try RecoveryPlan(for: survey.remains, goal), source) {
@@ -140,7 +140,7 @@ struct RecoverCommand: DataCommand {
     let restore = try NodeRestore(source, into: configuration, keeping: keepsDisks ? remains.disks : nil)
     // Without remains of its own, this may be a drill whose configuration still names the stores of the real node.
     let isOriginal =
-      keepsDisks || [.current, .behindBackup].contains(remains.log)
+      keepsDisks || [.current, .outdated, .behindBackup].contains(remains.log)
       || RestoreTarget.isUnfinished(configuration.dataPath)
     let occupied = try await restore.check()
     let stores = try await restore.usedStores()

@@ -1,5 +1,7 @@
+import AdminGateway
 package import Backup
 import Chunks
+import ClusterSettings
 import CommandLine
 import Core
 import Disk
@@ -20,13 +22,14 @@ package struct Survey: Sendable {
   package private(set) var laterRecords: [TopicName: Int] = [:]
 
   private let configuration: NodeConfiguration
-  private let backup: Manifest?
+  private let source: RestoreSource?
+  private var backup: Manifest? { source?.last }
   private let files = LocalFileSystem()
   private var isLogReadable = true
 
-  package init(of configuration: NodeConfiguration, backup: Manifest?) async throws {
+  package init(of configuration: NodeConfiguration, backup source: RestoreSource?) async throws {
     self.configuration = configuration
-    self.backup = backup
+    self.source = source
     let data = configuration.dataPath
     try DataDirectory.requireNodeUser(of: data)
     let lock = data / DataDirectory.lockName
@@ -39,7 +42,7 @@ package struct Survey: Sendable {
     } else {
       try configuration.logDirectories.requireOwnFormat()
       remains.isMember = try ClusterDirectory(in: data).exists
-      try examineLog()
+      try await examineLog()
     }
     try await examineDisks()
     findings.append(
@@ -57,7 +60,7 @@ package struct Survey: Sendable {
 
   // MARK: The log
 
-  private mutating func examineLog() throws {
+  private mutating func examineLog() async throws {
     let data = configuration.dataPath
     let path = configuration.logDirectories.log
     guard try ClusterDirectory(in: data).hasPartitions() else {
@@ -96,23 +99,36 @@ package struct Survey: Sendable {
       return
     }
     // A running follower may just be behind.
-    if remains.isRunning { return }
-    compare(try LogOutline(of: log, comparedWith: backup), with: backup)
+    if let source, !remains.isRunning { try await compare(log, with: source) }
   }
 
   private static func isWrittenByStart(_ topic: TopicName) -> Bool {
     topic.text.hasPrefix("varve.") || topic.text == CopiedTopic.cluster.rawValue
   }
 
-  private mutating func compare(_ log: LogOutline, with backup: Manifest) {
-    let continuity = Continuity(of: log, after: backup)
-    if case .isSetBack = continuity { remains.log = .behindBackup }
-    let (later, lacking) = log.differences(from: backup)
+  private mutating func compare(_ directory: LogDirectory, with source: RestoreSource) async throws {
+    let log = try LogOutline(of: directory, comparedWith: source.last)
+    let continuity = Continuity(of: log, after: source.last)
+    // The last step of the recovery heals or reports damaged cuts.
+    let cuts = (try? directory.moments()) ?? MomentTable()
+    var shared = source.last.ends
+    if case .isSetBack = continuity {
+      // The node may have run on an old copy while it could not reach the backup.
+      shared = cuts.lastMoment(beforePartingFrom: try await source.recordedCuts().table)?.ends ?? shared
+    }
+    let later = log.records(after: shared, lastCut: cuts.latest).filter { !Self.isBookkeeping($0.key) }
+    let lacking = log.records(onlyIn: source.last).filter { !Self.isBookkeeping($0.key) }
     // After a restore or a repair, the same offsets have other records.
-    if continuity != .departs { laterRecords = later.filter { !Self.isWrittenByStart($0.key) } }
-    func sum(_ counts: [TopicName: Int]) -> Int { counts.filter { $0.key != .moments }.values.reduce(0, &+) }
+    if continuity != .departs { laterRecords = later }
+    if case .isSetBack = continuity { remains.log = later.isEmpty ? .outdated : .behindBackup }
+    let only = (log: later.values.reduce(0, &+), backup: lacking.values.reduce(0, &+))
     findings.append(
-      ("", "the log has \(sum(later).counted("record")) from after the backup, and lacks \(sum(lacking)) that the backup has"))
+      ("", "the log has \(only.log.counted("record")) that the backup lacks, and lacks \(only.backup) that the backup has"))
+  }
+
+  /// True for a topic that a node writes for itself whenever it runs.
+  private static func isBookkeeping(_ topic: TopicName) -> Bool {
+    [TopicName.moments.text, AuditTopic.text, SharedSettings.topicText, CopiedTopic.cluster.rawValue].contains(topic.text)
   }
 
   // MARK: The disks
