@@ -375,7 +375,7 @@ let suites: [Target] = [
   tests("Projections/SyncTests", on: "DomainTestKit", "Sync"),
   tests("Projections/TopologyTests", on: "DomainTestKit", "Topology"),
   tests("Projections/VolumesTests", on: "DomainTestKit", "Volumes"),
-  tests("Services/BackupTests", on: "Backup", "SimulatedDisk"),
+  tests("Services/BackupTests", on: "Backup", "SimulatedDisk", "TestKit"),
   tests("Services/BangumiWorkersTests", on: "BangumiWorkers", "DomainTestKit"),
   tests("Services/ClusterSettingsTests", on: "ClusterSettings"),
   tests("Services/FileServiceTests", on: "DomainTestKit", "FileService", "FilesTestKit", "SimulatedDisk"),

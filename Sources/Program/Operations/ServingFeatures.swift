@@ -3,9 +3,15 @@ package import Node
 
 extension Features {
   /// The features of `varve serve`. The admin port is first, so that operators can see what a slow start or stop is waiting for.
-  /// Shipping precedes all that appends to the log. Operations are admitted when all services have started.
+  /// Operations are admitted when all services have started.
   package static let ofServer: [any NodeFeature.Type] =
-    [AdminFeature.self] + ofNode.flatMap { $0 == SettingsFeature.self ? [ShippingFeature.self, $0] : [$0] } + [BackupFeature.self, OperationsFeature.self, HandoverFeature.self]
+    [AdminFeature.self] + ofNode.flatMap(withBackup) + [OperationsFeature.self, HandoverFeature.self]
+
+  /// Shipping starts before all that appends to the log. The backup stops after the clients of the file system, and before its content.
+  private static func withBackup(_ feature: any NodeFeature.Type) -> [any NodeFeature.Type] {
+    if feature == SettingsFeature.self { return [ShippingFeature.self, feature] }
+    return feature == FilesFeature.self ? [feature, BackupFeature.self] : [feature]
+  }
 
   /// The features that reports list even while they are off.
   static let all = ofServer.filter { $0.roles.contains(.single) }

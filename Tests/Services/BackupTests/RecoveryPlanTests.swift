@@ -22,6 +22,7 @@ import Testing
     (remains(.lost, .refilled), .newest, .restore(keepsDisks: true)),
     (remains(.lost, .continuing, backup: false), .newest, .complete),
     (remains(.lost, .empty), .newest, .restore(keepsDisks: false)),
+    (remains(.outdated, .continuing), .newest, .restore(keepsDisks: true)),
     (remains(.current, .empty), .newest, .complete),
     (remains(.current, .continuing), .backup, .restore(keepsDisks: true)),
     (remains(.current, .continuing), .moment, .restore(keepsDisks: false)),
@@ -56,7 +57,7 @@ import Testing
     case .restore(let keepsDisks):
       #expect(goal != .newest || !remains.isOnKafka)
       #expect(remains.hasBackup && !remains.isRunning)
-      #expect(goal != .newest || (remains.log == .lost && (keepsDisks || remains.disks == .empty)))
+      #expect(goal != .newest || ([.lost, .outdated].contains(remains.log) && (keepsDisks || remains.disks == .empty)))
       #expect(remains.runningPeer == nil || (goal != .newest && !remains.isMember))
     case .continueAlone: #expect(remains.log == .current && remains.runningPeer == nil && !remains.isRunning)
     case .complete: #expect(goal == .newest && (remains.log == .current || !remains.hasBackup))

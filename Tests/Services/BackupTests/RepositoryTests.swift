@@ -68,7 +68,7 @@ private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
         try await run.attempt {
           try await Fixture(run.files, loop).backUp(new)
           isAcknowledged = true
-          _ = try await Fixture(run.files, loop).repository.prune(keeping: 1)
+          _ = try await Fixture(run.files, loop).repository.prune(.newest(1))
         }
         // A backup that has failed does not wait for its last calls.
         try await loop.pool.run {}
@@ -77,7 +77,7 @@ private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
           let found = try await fixture.newest()
           #expect(found == new || (found == old && !isAcknowledged), "\(survivor)")
           try await fixture.backUp(new)
-          _ = try await fixture.repository.prune(keeping: 1)
+          _ = try await fixture.repository.prune(.newest(1))
           let next = try await fixture.newest()
           #expect(next == new, "\(survivor)")
         }
@@ -91,7 +91,7 @@ private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
       let names = ["b", "c", "d", "e", "f"]
       try await fixture.backUp(["a", "b"])
       try await fixture.backUp(["b"])
-      let manifest = try await fixture.backUp(names) { _ = try await fixture.repository.prune(keeping: 1) }
+      let manifest = try await fixture.backUp(names) { _ = try await fixture.repository.prune(.newest(1)) }
       let found = try await fixture.newest()
       #expect(found == names && manifest.copiedBytes == 4 * 2000)
     }
@@ -107,7 +107,7 @@ private func withLoop(_ body: (EventLoop) async throws -> Void) async throws {
       let other = Fixture(disk, loop, key: read)
       await #expect(throws: CommandFailure.self) { _ = try await other.newest() }
       await #expect(throws: CommandFailure.self) { _ = try await other.backUp(["c"]) }
-      await #expect(throws: CommandFailure.self) { _ = try await other.repository.prune(keeping: 1) }
+      await #expect(throws: CommandFailure.self) { _ = try await other.repository.prune(.newest(1)) }
       let found = try await Fixture(disk, loop, key: written).newest()
       #expect(found == ["b"])
     }

@@ -163,7 +163,7 @@ struct RecoverCommand: DataCommand {
     try show(steps.map { ("plan", $0) } + (losses + disks.losses).map { ("lost", $0) }, console)
     guard try ask(console) else { return }
 
-    if keepsDisks && remains.log != .lost && !remains.isMember {
+    if keepsDisks && ![.lost, .outdated].contains(remains.log) && !remains.isMember {
       try await disks.takeLastChanges(configuration, console)
     }
     try await restore.run()

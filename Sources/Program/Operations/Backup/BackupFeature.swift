@@ -49,7 +49,11 @@ struct BackupFeature: NodeFeature {
     scope.onStop { [state] in await state.announcements.close(by: $0) }
     let shipper = scope.features.started(ShippingFeature.self)
     // Content can be read only as long as the file system and the sync server run.
-    scope.onStop { _ in await shipper?.flushBeforeStop(scope) }
+    scope.onStop { _ in
+      guard let shipper, scope.isLastToShip else { return }
+      await scope.features.started(FilesFeature.self)?.service.checkpoint()
+      await shipper.flush()
+    }
     scope.every(.seconds(1), "backup-health") { [state] in
       let problem = state.schedule.withLock { $0.problem(at: state.now) }
       scope.health.state = problem.map { .degraded(reason: $0) } ?? .ready

@@ -64,7 +64,7 @@ struct ShippingFeature: NodeFeature {
     log.beforeDeletingTopic { await shipper.flush() }
     scope.onStop { _ in
       log.beforeDeletingTopic(nil)
-      await shipper.flushBeforeStop(scope)
+      if scope.isLastToShip { await shipper.flush() }
     }
     return shipper
   }
@@ -96,11 +96,9 @@ struct ShippingFeature: NodeFeature {
   }
 }
 
-extension LogShipper {
-  /// In a cluster, the next leader ships the rest, and must not wait for the backup.
-  func flushBeforeStop(_ scope: FeatureScope) async {
-    if scope.features.clusterStatus?.leadership.inSync.count ?? 1 <= 1 { await flush() }
-  }
+extension FeatureScope {
+  /// False if another node can lead after this one. That node ships the rest, and must not wait for the backup.
+  var isLastToShip: Bool { features.clusterStatus?.leadership.inSync.count ?? 1 <= 1 }
 }
 
 /// The content of files, the blobs and the keys of a running node, as its shipper needs them.
@@ -147,10 +145,9 @@ private struct NodeContent: ShippingSource {
 
   func secrets(unless known: [String: ByteBuffer]?) async throws -> [String: ByteBuffer]? {
     let secrets = try await SecretsBackup(of: configuration, features)
-    // Until the services have started, a key cannot be checked.
-    guard secrets.files != known, features.started(BackupFeature.self) != nil else { return nil }
+    guard secrets.files != known else { return nil }
     let spaces = BlobBackup(running: features)?.spaces
-    // The next point reports the problem. A service that is waiting must not hold up the records either.
+    // The next point reports the problem. A service that has not started cannot check its key, and must not hold up the records.
     return (try? await secrets.problems(for: log, spaces))?.isEmpty == true ? secrets.files : nil
   }
 }
