@@ -52,6 +52,10 @@ struct DiskImage: Sendable {
   var handles: [FileDescriptor: SimulatedHandle] = [:]
   var nameChanges: [NameChange] = []
   var usedPages = 0
+  /// The paths of the files that can be brought back after their deletion.
+  var recoverable: [PathPattern] = []
+  /// The content of such files before their first truncation or their deletion.
+  private(set) var formerContents: [FilePath: SparseBytes] = [:]
   private var nextInode = root + 1
   private var nextDescriptor: Int32 = 3
   private var nextName = 1
@@ -128,6 +132,12 @@ struct DiskImage: Sendable {
     let current = files.values[index].isCounted ? files.values[index].content.allocatedPages : 0
     usedPages += current - previous
     return result
+  }
+
+  /// Keeps the content of a recoverable file that is about to be truncated or deleted.
+  mutating func keepContent(of inode: Int, at path: FilePath) {
+    guard formerContents[path] == nil, recoverable.contains(where: { $0.matches(path) }) else { return }
+    formerContents[path] = file(inode).content
   }
 
   // MARK: Bytes
@@ -479,6 +489,7 @@ extension DiskImage {
     let entry = try resolve(path)
     guard let inode = entry.inode else { throw .notFound }
     guard directories[inode] == nil else { throw .isDirectory }
+    keepContent(of: inode, at: path)
     bind([.init(directory: entry.directory, name: entry.name, inode: nil)], isAtomic: true, now: now)
     change(inode) { $0.links -= 1 }
   }

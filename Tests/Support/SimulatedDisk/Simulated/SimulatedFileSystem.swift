@@ -1,4 +1,5 @@
 import CLinux
+import Core
 public import Disk
 import Glibc
 public import Runtime
@@ -71,6 +72,29 @@ public final class SimulatedFileSystem: FileSystem {
   public func copy(seed: UInt64 = 0) -> SimulatedFileSystem {
     let copy = simulated.disk.withLock { $0.withoutHandles() }
     return SimulatedFileSystem(disk: copy, like: self, seed: seed)
+  }
+
+  // MARK: Lost deletions
+
+  /// Makes this disk, its copies and its survivors remember the matching files that are deleted from now on.
+  public func rememberDeletedFiles(_ patterns: PathPattern...) {
+    simulated.disk.withLock { $0.recoverable += patterns }
+  }
+
+  /// Brings the remembered files back durably, as a lost deletion or a partial restore does. Each file has the
+  /// content from before its first truncation, so emptying a file does not keep its bytes away.
+  ///
+  /// - Returns: the paths of the files that are back.
+  @discardableResult
+  public func bringBackDeletedFiles() throws(FileError) -> [FilePath] {
+    let contents = simulated.disk.withLock { $0.formerContents }
+    var paths: [FilePath] = []
+    for (path, content) in contents.sorted(by: { $0.key.string < $1.key.string }) {
+      guard try exists(path.parent), try !exists(path) else { continue }
+      try replace(atomically: path, with: ByteBuffer(content.bytes(in: 0..<content.size)))
+      paths.append(path)
+    }
+    return paths
   }
 
   // MARK: Other processes
@@ -363,6 +387,7 @@ final class SimulatedFileSystemBackend: FileSystemBackend {
       let handle = try disk.file(descriptor, for: .write, otherwise: .invalid)
       guard bytes >= 0 else { throw .invalid }
       guard bytes <= DiskImage.fileBytesMaximum else { throw .fileTooBig }
+      disk.keepContent(of: handle.inode, at: handle.path)
       disk.change(handle.inode) { $0.truncate(to: bytes, now: time.wall) }
     }
   }
