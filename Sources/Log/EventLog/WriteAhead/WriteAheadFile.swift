@@ -71,10 +71,11 @@ public struct WriteAheadEntry: Equatable {
   }
 }
 
-/// One file of the write-ahead log. Its name is a random ID with which each entry begins, so the content of a record cannot pose as an entry.
+/// One file of the write-ahead log. Its name is a number with which each entry begins. Clients cannot guess the
+/// number, so the content of a record cannot pose as an entry.
 struct WriteAheadFile: Hashable, Sendable {
   let log: FilePath
-  var id = UInt64.random(in: 1 << 63 ... .max)
+  let id: UInt64
 
   var path: FilePath { log / (String(id, radix: 16) + ".wal") }
   /// An empty marker file that exists while `path` has durable entries, and so reveals the loss of `path`.
@@ -92,15 +93,21 @@ struct WriteAheadFile: Hashable, Sendable {
       })
   }
 
+  /// Lists the files that are not obsolete, in the order of their replay.
+  static func live(in log: FilePath, _ files: any FileSystem) throws(FileError) -> [WriteAheadFile] {
+    let all = try all(in: log, files)
+    return all.isEmpty ? [] : WriteAheadStart(in: log, files).live(among: all)
+  }
+
   /// Opens the file for reading; nil if the file is missing.
   func read(from files: any FileSystem) throws(FileError) -> WriteAheadReader? {
     try FileError.nilIfNotFound { () throws(FileError) in try WriteAheadReader(self, files) }
   }
 
-  /// True if durable entries have been lost.
+  /// True if durable entries have been lost, or cannot be replayed because a segment has other records.
   func isDamaged(on files: any FileSystem) throws(FileError) -> Bool {
     if let reader = try read(from: files), reader.hasHole || !reader.segments.isEmpty {
-      return reader.hasHole
+      return reader.hasHole || reader.contradictsSegments()
     }
     return try FileError.nilIfNotFound { () throws(FileError) in try files.status(of: mark).bytes } == 0
   }
@@ -239,12 +246,12 @@ struct WriteAheadReader {
     return try files.exists(directory.manifest) ? .missing : .obsolete
   }
 
-  /// Writes the entries of a segment to the segment's file. Returns false if the entries have to wait,
+  /// Writes the entries of a segment to the segment's file, unless they contradict that file. Returns false if the entries have to wait,
   /// because the partition's directory is absent.
   @discardableResult
   func replay(_ segment: SegmentID) throws(FileError) -> Bool {
-    switch try open(segment, .write) {
-    case .active(let target): try replay(segment, into: target)
+    switch try open(segment, [.read, .write]) {
+    case .active(let target): if try !contradicts(segment, in: target) { try replay(segment, into: target) }
     case .missing:
       let directory = directories.directory(of: segment.partition)
       try replay(segment, into: directory.files.open(directory.log(segment.base), [.write, .create]))
@@ -268,6 +275,37 @@ struct WriteAheadReader {
       let highWatermark = try HighWatermark(directory)
       try highWatermark.write(end)
       try highWatermark.file.syncData()
+    }
+  }
+
+  /// True if the entries of a segment would change one of its intact batches. A crash leaves no such batch,
+  /// because a truncation is synced before any later entry is written. So the file or the segment is outdated.
+  private func contradicts(_ segment: SegmentID, in target: File) throws(FileError) -> Bool {
+    do throws(FileError) {
+      for piece in pieces[segment] ?? [] {
+        var stored = ByteBuffer()
+        try target.extend(&stored, to: piece.range.count, at: piece.range.lowerBound)
+        let content = try content(of: piece)
+        if stored == content { continue }
+        let difference = stored.withReadableBytes { stored in
+          content.withReadableBytes { content in stored.indices.first { stored[$0] != content[$0] } }
+        }
+        guard let index = difference else { continue }
+        let intact = try SegmentScanner(isContiguous: false).run(target, offset: segment.base) { _, _ in }
+        return piece.range.lowerBound + index < intact.position
+      }
+    } catch {
+      // Bytes that cannot be read are not intact, and the replay may mend them.
+      guard error.number == .inputOutput else { throw error }
+    }
+    return false
+  }
+
+  func contradictsSegments() -> Bool {
+    // The replay meets any error again, and then stops only that partition.
+    segments.contains { segment in
+      guard case .active(let target)? = try? open(segment, .read) else { return false }
+      return (try? contradicts(segment, in: target)) == true
     }
   }
 

@@ -12,6 +12,8 @@ import Runtime
 /// 3. An active segment is recovered, truncated or replaced only after `release`, so no replay brings back bytes that were removed.
 ///    Entries of sealed segments are never replayed.
 /// 4. The topic list has no entries, so a log opens even if a full disk prevents the replay.
+/// 5. A replay changes no intact batch, even if a removed file has come back. `WriteAheadStart` exposes such a file. If the start is
+///    outdated too, the newer files are replayed first, and the entries that contradict a segment are left out.
 ///
 /// The write-ahead log is only ever a shortcut: when it fails or is full, the writer syncs each segment.
 final class WriteAheadLog: Sendable {
@@ -24,6 +26,7 @@ final class WriteAheadLog: Sendable {
     var failures: [PartitionID: FileError] = [:]
     /// True from a failed write until the next checkpoint.
     var isSuspended = false
+    var nextNumber: UInt64 = 0
   }
 
   /// The number of partitions from which a round uses the write-ahead log. A round with fewer partitions
@@ -39,7 +42,7 @@ final class WriteAheadLog: Sendable {
   /// The scheduler of checkpoints; nil in a tool, which appends nothing.
   private let scheduler: MaintenanceScheduler?
   /// The following three locks are taken in this order. Only the last lock is never held during I/O.
-  private let checkpointing = LockedValue(())
+  private let checkpointing: LockedValue<WriteAheadStart>
   private let current = LockedValue<(writer: WriteAheadWriter, bytesMaximum: Int)?>(nil)
   private let state = LockedValue(State())
 
@@ -52,9 +55,14 @@ final class WriteAheadLog: Sendable {
     self.files = files
     self.scheduler = scheduler
     self.logger = logger
+    let start = WriteAheadStart(in: path, files)
+    checkpointing = LockedValue(start)
     try LogError.wrapFileErrors { () throws(FileError) in
-      for file in try WriteAheadFile.all(in: path, files) {
-        let segments = try file.read(from: files)?.segments.map { ($0, SegmentSyncs?.none) }
+      let all = try WriteAheadFile.all(in: path, files)
+      state.withLock { $0.nextNumber = start.firstNumber(after: all) }
+      for file in all {
+        let reader = start.isObsolete(file) ? nil : try file.read(from: files)
+        let segments = reader?.segments.map { ($0, SegmentSyncs?.none) }
         state.withLock { $0.files[file] = Segments(uniqueKeysWithValues: segments ?? []) }
       }
     }
@@ -106,16 +114,18 @@ final class WriteAheadLog: Sendable {
     guard state.withLock({ !$0.isSuspended && $0.files.count < Self.filesMaximum }) else { return nil }
     let share = Int(clamping: try files.space(at: path).availableBytes / 16)
     if share < WriteAheadEntry.bytesMaximum { return nil }
-    return (try createFile(WriteAheadFile(log: path), for: [:]), min(share, Self.fileBytesMaximum))
+    return (try WriteAheadWriter(creating: addFile(for: [:]), files), min(share, Self.fileBytesMaximum))
   }
 
-  /// Creates a write-ahead file. The file is added to `state` first, so that a checkpoint removes whatever a
+  /// Adds the next file to `state`. This precedes the creation of the file, so that a checkpoint removes whatever a
   /// failure leaves.
-  private func createFile(_ file: WriteAheadFile, for segments: Segments) throws(FileError)
-    -> WriteAheadWriter
-  {
-    state.withLock { $0.files[file] = segments }
-    return try WriteAheadWriter(creating: file, files)
+  private func addFile(for segments: Segments) -> WriteAheadFile {
+    state.withLock { state in
+      let file = WriteAheadFile(log: path, id: state.nextNumber)
+      state.nextNumber += 1
+      state.files[file] = segments
+      return file
+    }
   }
 
   // MARK: Checkpoints
@@ -142,16 +152,18 @@ final class WriteAheadLog: Sendable {
   func checkpoint(keeping topics: Set<UUID>? = nil, of isChosen: (WriteAheadFile) -> Bool = { _ in true })
     -> [PartitionID: FileError]
   {
-    checkpointing.withLock { _ in
+    checkpointing.withLock { start in
       let chosen = current.withLock { current in
         if let name = current?.writer.name, isChosen(name) { current = nil }
         return state.withLock { $0.files.filter { isChosen($0.key) } }
       }
       var failures: [PartitionID: FileError] = [:]
-      for (file, segments) in chosen {
+      for file in chosen.keys.filter(start.isObsolete) + start.live(among: chosen.keys) {
+        let segments = chosen[file] ?? [:]
         do throws(FileError) {
           let rest = sync(segments.filter { topics?.contains($0.key.topicID) != false })
           if !rest.isEmpty, try !replay(rest, of: file, &failures) { continue }
+          try advance(&start, past: file)
           try remove(file)
         } catch {
           for segment in segments.keys { failures[segment.partition] = error }
@@ -206,15 +218,26 @@ final class WriteAheadLog: Sendable {
     state.withLock { $0.files[file]?.merge(kept) { $1 } }
     if !reader.segments.contains(where: { kept[$0] != nil }) { return true }
     if reader.segments.allSatisfy({ kept[$0] != nil }) { return false }
-    let successor = WriteAheadFile(log: path)
+    let successor = addFile(for: kept)
     do throws(FileError) {
-      var writer = try createFile(successor, for: kept)
+      var writer = try WriteAheadWriter(creating: successor, files)
       for segment in kept.keys { try reader.copy(segment, to: &writer) }
       try writer.sync()
       return true
     } catch {
       try remove(successor)
       throw error
+    }
+  }
+
+  private func advance(_ start: inout WriteAheadStart, past file: WriteAheadFile) throws(FileError) {
+    let (kept, next) = state.withLock { ($0.files.keys.filter { $0 != file }, $0.nextNumber) }
+    do throws(FileError) {
+      try start.advance(keeping: kept, next: next, files)
+    } catch {
+      // A full disk must not prevent the removal, which frees space. The next checkpoint raises the start.
+      guard error.isOutOfSpace else { throw error }
+      logger.warning("storing the start of the write-ahead log failed", ["cause": .error(error)])
     }
   }
 

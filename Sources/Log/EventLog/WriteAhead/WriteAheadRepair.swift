@@ -17,7 +17,7 @@ public struct WriteAheadRepair {
 
   private func damagedFiles() throws(FileError) -> [WriteAheadFile] {
     var damaged: [WriteAheadFile] = []
-    for file in try WriteAheadFile.all(in: log, files) where try file.isDamaged(on: files) {
+    for file in try WriteAheadFile.live(in: log, files) where try file.isDamaged(on: files) {
       damaged.append(file)
     }
     return damaged
@@ -29,7 +29,8 @@ public struct WriteAheadRepair {
     guard let file = try LogError.wrapFileErrors(damagedFiles).first else { return }
     throw .malformedFile(
       path: file.path,
-      reason: "is damaged or missing, so any topic may lack records of the last moments before a power cut. "
+      reason:
+        "is damaged, outdated or missing, so any topic may lack records of the last moments before a power cut. "
         + "`varve log repair __varve --yes` keeps all other records")
   }
 
@@ -43,8 +44,8 @@ public struct WriteAheadRepair {
 
   /// Completes the segments after a power cut, for a tool that reads the segments. The files stay until the log is opened.
   func completeSegments() throws(LogError) {
-    let all = try LogError.wrapFileErrors { () throws(FileError) -> Set<WriteAheadFile> in
-      let all = try WriteAheadFile.all(in: log, files)
+    let all = try LogError.wrapFileErrors { () throws(FileError) -> [WriteAheadFile] in
+      let all = try WriteAheadFile.live(in: log, files)
       guard !all.isEmpty, try FileLock.holder(files, of: lockPath) == nil else { return [] }
       return all
     }
@@ -79,8 +80,9 @@ public struct WriteAheadRepair {
     let damaged = try LogError.wrapFileErrors(damagedFiles)
     if !damaged.isEmpty { try TopicTimelineMarks(in: log, files: files).place() }
     do throws(FileError) {
+      // The intact files are replayed too, because a newer file has to precede a damaged file.
+      for file in damaged.isEmpty ? [] : try WriteAheadFile.live(in: log, files) { try replay(file) }
       for file in damaged {
-        try replay(file)
         if try files.exists(file.path) {
           try files.renameDurably(file.path, to: file.aside)
         }

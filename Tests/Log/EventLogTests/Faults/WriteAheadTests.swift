@@ -27,6 +27,7 @@ import Testing
     var settings = settings
     settings.partitions = partitions
     let files = SimulatedFileSystem()
+    files.rememberDeletedFiles(.suffix(".wal"), .suffix(".used"))
     try await withLog(open(files)) { _ = try await $0.createTopic(Self.topic, settings) }
     return files
   }
@@ -100,11 +101,18 @@ import Testing
 
   private func expect(_ acknowledged: [[String]], on files: SimulatedFileSystem, _ note: String) async {
     do {
-      let isComplete = zip(try await texts(on: files), acknowledged).allSatisfy { found, expected in
+      let withOldFiles = files.copy()
+      let texts = try await texts(on: files)
+      let isComplete = zip(texts, acknowledged).allSatisfy { found, expected in
         found.filter(expected.contains) == expected && found == Set(found).sorted()
       }
       #expect(isComplete, "\(note)")
       #expect(try paths(on: files) == [], "\(note)")
+      // Deleted files change nothing, whether they return with the crash or after the recovery.
+      for disk in [withOldFiles, files] where try !disk.bringBackDeletedFiles().isEmpty {
+        #expect(try await self.texts(on: disk) == texts, "with deleted files, \(note)")
+        #expect(try paths(on: disk) == [], "with deleted files, \(note)")
+      }
     } catch {
       Issue.record(error, "\(note)")
     }
@@ -220,11 +228,106 @@ import Testing
       }
       // The other sync creates the write-ahead file.
       #expect(try await follower.files.syncs { _ = try await Partition.append(updates) } == 2)
+      follower.files.rememberDeletedFiles(.suffix(".wal"))
       try await follower.events.truncate(to: 0)
-      try await follower.crash(.nothing)
+      try await follower.crash(.nothing) { try follower.files.bringBackDeletedFiles() }
       let ends = try follower.log.topic(ReplicaNode.events.topic).partitions.map(\.progress.end)
       #expect(ends == [0] + Array(repeating: 1, count: 9))
     }
+  }
+
+  /// The state of the file `write-ahead-start` when a deleted write-ahead file comes back.
+  enum Start: CaseIterable {
+    case current, older, damaged, missing
+  }
+
+  /// Makes a follower take a record into a write-ahead file, and then the record of a later leader in its place.
+  private func withReplacedRecord(
+    by text: String, _ body: (_ follower: ReplicaNode, _ older: SimulatedFileSystem) async throws -> Void
+  ) async throws {
+    var settings = smallSegments()
+    settings.partitions = 3
+    try await withReplicas(settings) { leader, follower in
+      func copy(_ text: String, from source: ReplicaNode) async throws {
+        source.holdCommits()
+        var updates: [(Partition, PartitionUpdate)] = []
+        for partition in try source.log.topic(ReplicaNode.events.topic).partitions {
+          let cursor = FollowerCursor(partition, at: partition.progress.end, purgedEnd: 0)
+          await partition.begin(Record(text))
+          updates.append((try follower.log.partition(partition.id), try #require(try await cursor.next())))
+        }
+        _ = try await Partition.append(updates)
+      }
+      follower.files.rememberDeletedFiles(.suffix(".wal"), .suffix(".used"))
+      try await copy("first", from: leader)
+      follower.log.shared.writeAhead.checkpoint()
+      let successor = try await ReplicaNode(
+        leader.files.afterCrash(.everything), time: leader.time, pool: leader.pool)
+      try await closing([successor]) {
+        try await copy("never committed", from: leader)
+        let older = follower.files.afterCrash(.everything)
+        for partition in try follower.log.topic(ReplicaNode.events.topic).partitions {
+          try await partition.truncate(to: 1)
+        }
+        try await successor.lead(epoch: 2)
+        try await copy(text, from: successor)
+        try await body(follower, older)
+      }
+    }
+  }
+
+  /// The texts are shorter than the replaced text, as long, and longer.
+  @Test(arguments: Start.allCases, ["kept", "is acknowledged", "is acknowledged and stays so"])
+  func `a deleted file that comes back replaces no record`(start: Start, text: String) async throws {
+    // After a power cut, only the newest write-ahead file has the record.
+    for survival in [Survival.everything, .nothing] {
+      try await withReplacedRecord(by: text) { follower, older in
+        let replica = follower.log.replica?.replica
+        try await follower.crash(survival) {
+          let files = follower.files
+          #expect(try files.bringBackDeletedFiles().count == 4)
+          let path: FilePath = "/log/write-ahead-start"
+          switch start {
+          case .current: break
+          case .older: try files.replace(atomically: path, with: older.contents(of: path, bytesMaximum: 16))
+          case .damaged: try files.flipBit(in: path, at: 6)
+          case .missing: try files.remove(path)
+          }
+        }
+        #expect(follower.log.replica?.replica == replica)
+        try await follower.lead(epoch: 3)
+        for partition in try follower.log.topic(ReplicaNode.events.topic).partitions {
+          #expect(try partition.contents().map(\.text) == ["first", text], "\(survival)")
+        }
+      }
+    }
+  }
+
+  /// Release 0.1.0 has named its files at random, and has no `write-ahead-start`.
+  @Test(arguments: [nil, 0, Int64.max]) func `a file with an unrelated number is replayed`(start: Int64?)
+    async throws
+  {
+    let files = try await afterPowerCut(["a"])
+    if let start {
+      try files.replace(
+        atomically: "/log/write-ahead-start", with: ChecksummedOffset.encode(start, magic: 0x5657_5331))
+    }
+    #expect(try await texts(on: files) == [["a"], ["a"], ["a"]])
+    #expect(try paths(on: files) == [])
+  }
+
+  @Test func `a file that contradicts a segment is reported as damaged`() async throws {
+    let files = try await disk(partitions: 3)
+    let other = files.afterCrash(.everything)
+    try await withLog(open(files)) { try await round("a", in: $0) }
+    try await withLog(open(other)) { log throws in
+      try await round("b", in: log)
+      let path = try #require(try paths(on: other).first)
+      try files.replace(atomically: path, with: other.contents(of: path, bytesMaximum: 1 << 20))
+    }
+    await #expect(throws: LogError.self) { try await open(files).close() }
+    #expect(try WriteAheadRepair(in: "/log", files: files).acceptLoss().count == 1)
+    #expect(try await texts(on: files) == [["a"], ["a"], ["a"]])
   }
 
   // MARK: Damage and tools
