@@ -58,7 +58,9 @@ extension PeerReplicator {
     let doubts = log.doubts
     guard let record = log.replica else { preconditionFailure("the log is replicated") }
     let partitions = log.partitionsByKey
-    try await connection.send(FollowMessage(record, partitions))
+    var follow = FollowMessage(record, partitions)
+    follow.mayLackRecords = log.mayLackRecords
+    try await connection.send(follow)
     guard
       let start = try await connection.receive(
         StartMessage.self, bytesMaximum: ReplicationProtocol.listBytesMaximum,

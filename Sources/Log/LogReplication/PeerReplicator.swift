@@ -588,6 +588,11 @@ extension PeerReplicator {
       // Announce the win, because the other nodes connect as soon as they know the winner.
       async let announcement = probe(asCandidate: false)
       try await completeLog(log, epoch: leadership.epoch)
+      if log.mayLackRecords && comparison?.hasHeardUndamagedMember == false {
+        logger.error(
+          "write-ahead files damaged on all nodes in sync, so any record that all of them lack is lost",
+          ["epoch": .int(Int(leadership.epoch))])
+      }
       let silent = absent.filter { comparison?.hasHeard($0) != true }
       let term = LeaderTerm(
         LeaderState(leadership, absent: silent, timing: timing, now: now), log: log, of: self)
@@ -698,7 +703,7 @@ extension PeerReplicator {
     }
     let states = try follow.states()
     if term == nil, try refusal(of: member, follow).refusal.isEmpty {
-      comparison?.heard(member, states)
+      comparison?.heard(member, states, mayLackRecords: follow.mayLackRecords)
       electionDue.wake()
       // The wait is limited. Afterwards the node sends a new request, which includes the partitions that have
       // healed meanwhile.

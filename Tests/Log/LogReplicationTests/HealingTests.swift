@@ -124,11 +124,13 @@ enum Harm: CaseIterable {
       for path in paths {
         cluster.disks = disks.map { $0.afterCrash(.everything) }
         cluster.store.value.withLock { $0 = value }
+        try cluster.disks[1].bringBackDeletedFiles()
         try harm.apply(to: path, on: cluster.disks[1], older: older)
-        // A node that notices the loss of write-ahead entries leaves the in-sync set, so another node has to lead.
+        // A node that has lost a whole write-ahead file leaves the in-sync set, so another node has to lead.
         let copy = cluster.disks[1].afterCrash(.everything)
         let leaves =
-          path.name.hasSuffix(".wal") && (try? LogDirectory(path: TestCluster.path, files: copy)) == nil
+          path.name.hasSuffix(".wal") && harm != .flip
+          && (try? LogDirectory(path: TestCluster.path, files: copy)) == nil
         let favourite = leaves ? 0 : 1
         cluster.favour(favourite)
         cluster.removesSilentMembers = leaves
@@ -227,6 +229,84 @@ enum Harm: CaseIterable {
       try await waitUntil {
         try await cluster.settle()
         return (0..<3).allSatisfy { cluster[$0].log.standing == .confirmed }
+      }
+      try await expectHealed(cluster, expected)
+    }
+  }
+
+  /// Writes rounds to four partitions, until the write-ahead file of each node has all rounds of one attempt.
+  ///
+  /// - Returns: the texts of these rounds.
+  private func fillWriteAheadFiles(of cluster: TestCluster) async throws -> [String] {
+    var settings = TopicSettings()
+    settings.partitions = 4
+    let partitions = try await cluster[0].log.createTopic(events.topic, settings).partitions
+    var texts: [String] = []
+    var attempt = 0
+    try await waitUntil {
+      attempt += 1
+      texts = (0..<5).map { "<\(attempt).\($0)>" }
+      for text in texts { try await cluster[0].log.appendInOneRound(text, to: partitions) }
+      return try cluster.disks.allSatisfy { files in
+        try texts.allSatisfy { try writeAheadEntries(with: $0, on: files).count == partitions.count }
+      }
+    }
+    return texts
+  }
+
+  private func writeAheadEntries(with text: String, on files: SimulatedFileSystem) throws -> [(FilePath, Int)]
+  {
+    let paths = try files.list(TestCluster.path).map { TestCluster.path / $0.name }
+    return try paths.filter { $0.name.hasSuffix(".wal") }.flatMap { path in
+      let bytes = Array(try files.contents(of: path, bytesMaximum: 1 << 20))
+      return bytes.ranges(of: Array(text.utf8)).map { (path, $0.lowerBound) }
+    }
+  }
+
+  /// Changes one bit in each write-ahead entry with a text.
+  private func damageEntries(with text: String, on files: SimulatedFileSystem) throws {
+    for (path, position) in try writeAheadEntries(with: text, on: files) {
+      let file = try files.open(path, .write)
+      try file.write(ByteBuffer("="), at: position)
+      try file.sync()
+    }
+  }
+
+  /// Each number is the round in which a node has a damaged entry of every partition.
+  @Test(arguments: [Survival.everything, .nothing], [[0, 1, 2], [3, 2, 1], [2, 2, 3]])
+  func damageInTheWriteAheadFilesOfAllNodesHeals(survival: Survival, rounds: [Int]) async throws {
+    try await TestCluster.with(3, isTimeless: true) { cluster in
+      let texts = try await fillWriteAheadFiles(of: cluster)
+      let expected = try await contents(of: cluster[0].log)
+      let survivors = cluster.disks.map { $0.afterCrash(survival) }
+      try await cluster.stopAll(isClean: false)
+      cluster.disks = survivors
+      for (files, round) in zip(cluster.disks, rounds) { try damageEntries(with: texts[round], on: files) }
+      cluster.timeOfLogs = SystemTime()
+      try await expectHealed(cluster, expected)
+    }
+  }
+
+  @Test func twoNodesWithDamagedWriteAheadFilesWaitForTheThirdEvenAfterARestart() async throws {
+    try await TestCluster.with(3, isTimeless: true) { cluster in
+      let texts = try await fillWriteAheadFiles(of: cluster)
+      var settings = TopicSettings()
+      settings.partitions = 4
+      // The later entries are of another topic, so nothing shows that the first topic has lost its end.
+      let later = try await cluster[0].log.createTopic(other.topic, settings).partitions
+      try await waitUntil {
+        try await cluster[0].log.appendInOneRound("<later>", to: later)
+        return try cluster.disks.allSatisfy { try !writeAheadEntries(with: "<later>", on: $0).isEmpty }
+      }
+      let expected = try await contents(of: cluster[0].log)
+      try await cluster.stopAll(isClean: false)
+      for files in cluster.disks[0...1] { try damageEntries(with: texts[4], on: files) }
+      cluster.timeOfLogs = SystemTime()
+      for index in 0...1 { try await cluster.start(index) }
+      try await cluster.stopAll(isClean: false)
+      for index in 0...1 { try await cluster.start(index) }
+      try await waitUntil {
+        cluster[0].isLeading || cluster.obstacles[0]?.contains("elected, and waiting for n2,") == true
       }
       try await expectHealed(cluster, expected)
     }

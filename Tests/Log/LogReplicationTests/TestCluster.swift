@@ -57,7 +57,8 @@ final class TestCluster {
   var disks: [SimulatedFileSystem]
   private let pool: BlockingPool
   private var favourite: Int?
-  private var timeOfLogs: any TimeSource = SystemTime()
+  /// The clock of the logs that are opened from now on.
+  var timeOfLogs: any TimeSource = SystemTime()
   /// If true, the leaders that start from now on remove a member that does not respond, as real leaders do.
   var removesSilentMembers = false
   private var running: [Int: Running] = [:] {
@@ -79,6 +80,7 @@ final class TestCluster {
   private init(_ count: Int, pool: BlockingPool) throws {
     self.pool = pool
     disks = (0..<count).map { _ in SimulatedFileSystem() }
+    for files in disks { files.rememberDeletedFiles(.suffix(".wal"), .suffix(".used")) }
     keys = try (0..<count).map { _ in try Ed25519.PrivateKey() }
     roster = Roster(
       name: "test",

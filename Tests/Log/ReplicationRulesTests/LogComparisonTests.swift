@@ -19,14 +19,15 @@ import Testing
 
   private func step(
     _ standing: LogStanding, _ own: String, _ others: [Int: String], responding: [Int] = [],
-    exhausted: Bool = false, time: Int = 0
+    exhausted: Bool = false, damaged: [Int] = [], time: Int = 0
   ) -> String {
     var comparison = LogComparison(
       Leadership(nodes: 4, inSync: [0, 1, 2]).changed(), standing: standing,
       absent: Set(peers).subtracting(responding.map { peers[$0] }),
       timing: ReplicationTiming(), now: at(0))
     for (node, text) in others.sorted(by: { $0.key < $1.key }) {
-      comparison.heard(member(node), [key(0): FollowerPartition(log(text))])
+      comparison.heard(
+        member(node), [key(0): FollowerPartition(log(text))], mayLackRecords: damaged.contains(node))
       if exhausted { comparison.exhausted(peers[node], key(0), at: log(own).end) }
     }
     return switch comparison.next([key(0): log(own)], now: at(time)) {
@@ -57,6 +58,14 @@ import Testing
     #expect(step(.remembered(version: 1), "1|", [:], responding: [1], time: 3999) == "wait")
     #expect(step(.claim, "|1", [1: "|1"], responding: [1, 2], time: 3999) == "wait")
     #expect(step(.claim, "|1", [1: "|1"], responding: [1, 2], time: 4000) == "lead")
+  }
+
+  @Test func aMemberThatHasLostWriteAheadEntriesGivesItsRecordsButConfirmsNothing() {
+    #expect(step(.claim, "|1", [1: "|11"], damaged: [1]) == "take 1 to 2 from B")
+    #expect(step(.claim, "|1", [1: "|1"], damaged: [1], time: 1_000_000) == "wait")
+    #expect(step(.claim, "|1", [1: "|1"], damaged: [2]) == "lead")
+    #expect(step(.claim, "|1", [1: "|1", 2: "|1"], damaged: [1, 2]) == "lead")
+    #expect(step(.remembered(version: 1), "1|", [1: "|1"], damaged: [1]) == "lead")
   }
 
   @Test func aContradictionCountsAgainstTheWinnerUnlessAnotherMemberAgrees() {

@@ -62,7 +62,8 @@ public final class Partition: Sendable {
     let recovery = PartitionRecovery(
       directory: directory, settings: settings, logger: shared.logger, committed: committed,
       restoredEpoch: shared.restoredEpoch, epochFile: shared.epochs, writeAhead: shared.writeAhead,
-      heals: shared.heals)
+      heals: shared.heals,
+      hasLostEntries: shared.replica?.standing.withLock { $0.mayLackRecords } ?? false)
     let recovered = isRequired ? try recovery.run() : recovery.runOrStop()
     var queue = AppendQueue(
       directory.partition, settings: settings, nextOffset: recovered.end, producers: recovered.producers,

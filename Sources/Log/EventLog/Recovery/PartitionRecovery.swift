@@ -24,6 +24,9 @@ struct PartitionRecovery {
   var writeAhead: WriteAheadLog?
   /// True if another node or a backup has a copy of the partition.
   var heals = false
+  /// True if write-ahead entries were lost. Such a loss looks like an interrupted write, but the batches after it may have been
+  /// acknowledged.
+  var hasLostEntries = false
 
   private var files: any FileSystem { directory.files }
 
@@ -346,7 +349,9 @@ struct PartitionRecovery {
       base: active.base, isContiguous: isContiguous, acceptedGaps: gaps, records: false)
     let tail = cut == nil ? try SegmentTail(after: end.position, in: file, scope) : nil
     // A power cut neither removes nor damages the file with the high watermark.
-    let mayBeTorn = end.nextOffset >= durableEnd && highWatermark != .missing && highWatermark != .damaged
+    let mayBeTorn =
+      end.nextOffset >= durableEnd && highWatermark != .missing && highWatermark != .damaged
+      && !hasLostEntries
     if let tail, tail.end > durableEnd, !(tail.isTorn && mayBeTorn) {
       durableEnd = tail.end
       reason = "valid records up to \(tail.end) follow"

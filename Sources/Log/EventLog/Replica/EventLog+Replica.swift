@@ -71,6 +71,8 @@ final class ReplicaState: Sendable {
   let uncommittedBytes = LockedValue(0)
   /// The time up to which the topics' settings and the consumers' positions are known to have all changes.
   let confirmedAt = LockedValue<MonotonicInstant?>(nil)
+  /// True while the file `write-ahead-loss` exists.
+  let hasLossMark = LockedValue(false)
   let shortage = LockedValue<SpaceShortage?>(nil)
   let delegate = LockedValue<(any ReplicationDelegate)?>(nil)
 
@@ -147,6 +149,19 @@ extension EventLog {
 
   public var standing: LogStanding { replicaState.standing.withLock { $0.standing } }
 
+  /// True if the log has lost write-ahead entries, and is not known to have all their records. Unlike the damage of a segment,
+  /// that loss does not show which records are missing. So the log cannot confirm the log of another node.
+  public var mayLackRecords: Bool { shared.replica?.standing.withLock { $0.mayLackRecords } ?? false }
+
+  /// Removes the file `write-ahead-loss` once the log is known to be complete. It blocks.
+  func removeSettledLossMark() {
+    guard let replica = shared.replica, replica.hasLossMark.withLock({ $0 }), !mayLackRecords else { return }
+    opener.attempt("removing a mark that no longer applies") {
+      try WriteAheadRepair(in: path, files: shared.files).removeLossMark()
+      replica.hasLossMark.withLock { $0 = false }
+    }
+  }
+
   /// A counter that changes whenever the log may no longer match what the node has reported to its leader.
   public var doubts: Int { replicaState.standing.withLock { $0.doubts } }
 
@@ -166,6 +181,7 @@ extension EventLog {
   public func keepStanding() async {
     do throws(LogError) {
       try await changeDirectories { [self] _ throws(FileError) in
+        removeSettledLossMark()
         guard let mark = replicaState.standing.withLock({ $0.markForDisk }) else { return }
         try shared.files.replace(atomically: path / SegmentDirectory.cleanShutdownName, with: mark)
       }

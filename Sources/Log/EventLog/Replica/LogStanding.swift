@@ -90,6 +90,8 @@ struct StandingKeeper {
 
   private(set) var standing = LogStanding.claim
   private(set) var doubts = 0
+  /// True from the loss of write-ahead entries until the log is known to be complete again.
+  var mayLackRecords = false
   private var knownVersion: UInt64 = 0
   private var mark = StandingMark()
   private var places: [PartitionID: Int] = [:]
@@ -132,6 +134,7 @@ struct StandingKeeper {
   /// Sets the standing, unless `doubts` has changed.
   mutating func set(_ standing: LogStanding, asOf doubts: Int) {
     if doubts == self.doubts { self.standing = standing }
+    if self.standing != .claim { mayLackRecords = false }
     note(version: knownVersion)
   }
 

@@ -39,6 +39,7 @@ extension EventLog {
   /// Rolls old segments, closes idle files, reopens partitions that stopped for lack of space or descriptors,
   /// and runs retention and compaction where they are due.
   func runMaintenance() {
+    removeSettledLossMark()
     shared.readerFiles.closeIdle()
     shared.readers.removeAll()
     for partition in partitions {

@@ -156,7 +156,7 @@ public final class EventLog: Sendable {
     }
     let writeAhead = WriteAheadRepair(in: configuration.path, files: files)
     if configuration.isReplicated && !configuration.isOnlyCopy {
-      try writeAhead.leaveInSyncSetAfterLoss(logger: logger)
+      try writeAhead.recordLoss(isCache: configuration.remote != nil, logger: logger)
     } else {
       try writeAhead.requireNoLoss()
     }

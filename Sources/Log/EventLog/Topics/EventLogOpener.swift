@@ -185,6 +185,10 @@ extension EventLog {
     let epoch = record == nil ? try RestoredLog.epoch(of: configuration.path, files: files) : 0
     let (replica, epochs) = try LogError.wrapFileErrors { () throws(FileError) in
       let replica = record.map(ReplicaState.init)
+      if let replica, try WriteAheadRepair(in: configuration.path, files: files).hasLossMark() {
+        replica.standing.withLock { $0.mayLackRecords = true }
+        replica.hasLossMark.withLock { $0 = true }
+      }
       let epochs = EpochFile(in: configuration.path, files: files, replica: replica)
       if record == nil && epoch == 0 { try epochs.remove() } else { try epochs.load(logger: logger) }
       return (replica, epochs)

@@ -34,12 +34,37 @@ public struct WriteAheadRepair {
         + "`varve log repair __varve --yes` keeps all other records")
   }
 
-  /// Like `requireNoLoss`, for a log of which another node has a copy. After a loss the log takes a new ID, and so neither leads nor
-  /// vouches for a leader until the log has caught up.
-  func leaveInSyncSetAfterLoss(logger: Logger) throws(LogError) {
-    guard let file = try LogError.wrapFileErrors(damagedFiles).first else { return }
-    logger.error("write-ahead file damaged, copying from another node", ["path": .string(file.path.string)])
-    try ReplicaRecord.read(in: log, files: files)?.renew(in: log, files: files)
+  /// Like `requireNoLoss`, for a log of which another node has a copy.
+  ///
+  /// A file with a hole has lost a few entries, which the other nodes are likely to have even if their files have holes too. The log
+  /// keeps its ID, and gets a mark. A file without any entry may have been removed from all nodes alike. The log then takes a new ID,
+  /// and so cannot lead until it has caught up.
+  ///
+  /// - Parameter isCache: true if the log is in Kafka, so that no node ever compares it with another node's log.
+  func recordLoss(isCache: Bool, logger: Logger) throws(LogError) {
+    for file in try LogError.wrapFileErrors(damagedFiles) {
+      logger.error("write-ahead file damaged, copying from another node", ["path": .string(file.path.string)])
+      let hasEntries = try LogError.wrapFileErrors { () throws(FileError) in
+        try file.read(from: files)?.segments.isEmpty == false
+      }
+      guard hasEntries && !isCache else {
+        try ReplicaRecord.read(in: log, files: files)?.renew(in: log, files: files)
+        continue
+      }
+      try LogError.wrapFileErrors { () throws(FileError) in
+        try files.open(lossMark, [.write, .create]).close()
+        try files.syncDirectory(log)
+      }
+    }
+  }
+
+  /// An empty file that says that any partition may lack synced records. It outlasts the damaged file, which the replay removes.
+  private var lossMark: FilePath { log / "write-ahead-loss" }
+
+  func hasLossMark() throws(FileError) -> Bool { try files.exists(lossMark) }
+
+  func removeLossMark() throws(FileError) {
+    if try hasLossMark() { try files.removeDurably(lossMark) }
   }
 
   /// Completes the segments after a power cut, for a tool that reads the segments. The files stay until the log is opened.

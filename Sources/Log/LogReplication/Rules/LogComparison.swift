@@ -8,6 +8,9 @@ public import Runtime
 /// since. So a winner whose log is not confirmed first collects the states of the other nodes, and takes
 /// every tail that may have been committed: all records of a member, and the committed records of any other
 /// node. Until then it changes neither the set nor the log of a follower.
+///
+/// One other member with the same records confirms the winner's log. A member that has lost write-ahead
+/// entries does not, so the winner then waits for the remaining members.
 public struct LogComparison: Sendable {
   /// A part of another node's partition that the winner lacks.
   public struct Tail: Hashable, Sendable {
@@ -34,6 +37,7 @@ public struct LogComparison: Sendable {
   private struct Report {
     let member: Leadership.Member
     let partitions: [PartitionKey: FollowerPartition]
+    let mayLackRecords: Bool
     /// The winner's ends from which the node could not continue.
     var exhausted: [PartitionKey: Int64] = [:]
   }
@@ -68,11 +72,20 @@ public struct LogComparison: Sendable {
 
   public func hasHeard(_ node: PeerID) -> Bool { reports.contains { $0.member.node == node } }
 
+  /// True if another member has reported a log that has lost no write-ahead entries.
+  public var hasHeardUndamagedMember: Bool { reports.contains(where: canConfirm) }
+
+  private func canConfirm(_ report: Report) -> Bool {
+    members.contains(report.member) && !report.mayLackRecords
+  }
+
   /// Records the state of a node that wants to follow. Such a node takes no more records from an earlier
   /// leader.
-  public mutating func heard(_ member: Leadership.Member, _ partitions: [PartitionKey: FollowerPartition]) {
+  public mutating func heard(
+    _ member: Leadership.Member, _ partitions: [PartitionKey: FollowerPartition], mayLackRecords: Bool = false
+  ) {
     forget(member.node)
-    reports.append(Report(member: member, partitions: partitions))
+    reports.append(Report(member: member, partitions: partitions, mayLackRecords: mayLackRecords))
   }
 
   public mutating func forget(_ node: PeerID) { reports.removeAll { $0.member.node == node } }
@@ -100,7 +113,7 @@ public struct LogComparison: Sendable {
       let tails = pairs.compactMap { tail(of: $0.key, $0.other, beyond: $0.own, isMember: isMember(node)) }
       let open = tails.filter { report.exhausted[$0.partition] != own[$0.partition]?.end }
       if !open.isEmpty { return .take(open.sorted { $0.partition < $1.partition }, from: node) }
-      if tails.isEmpty && members.contains(report.member) { isConfirmed = true }
+      if tails.isEmpty && canConfirm(report) { isConfirmed = true }
     }
     var awaited = deadlines.filter { now < $1 && !hasHeard($0) }.map(\.key)
     if awaited.isEmpty, !isConfirmed, let opponent {

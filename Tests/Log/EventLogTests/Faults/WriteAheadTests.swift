@@ -241,6 +241,18 @@ import Testing
     case current, older, damaged, missing
   }
 
+  /// Writes a record to each partition without committing it, and lets the follower take all of them in one round.
+  private func copy(_ text: String, from source: ReplicaNode, to follower: ReplicaNode) async throws {
+    source.holdCommits()
+    var updates: [(Partition, PartitionUpdate)] = []
+    for partition in try source.log.topic(ReplicaNode.events.topic).partitions {
+      let cursor = FollowerCursor(partition, at: partition.progress.end, purgedEnd: 0)
+      await partition.begin(Record(text))
+      updates.append((try follower.log.partition(partition.id), try #require(try await cursor.next())))
+    }
+    _ = try await Partition.append(updates)
+  }
+
   /// Makes a follower take a record into a write-ahead file, and then the record of a later leader in its place.
   private func withReplacedRecord(
     by text: String, _ body: (_ follower: ReplicaNode, _ older: SimulatedFileSystem) async throws -> Void
@@ -248,29 +260,19 @@ import Testing
     var settings = smallSegments()
     settings.partitions = 3
     try await withReplicas(settings) { leader, follower in
-      func copy(_ text: String, from source: ReplicaNode) async throws {
-        source.holdCommits()
-        var updates: [(Partition, PartitionUpdate)] = []
-        for partition in try source.log.topic(ReplicaNode.events.topic).partitions {
-          let cursor = FollowerCursor(partition, at: partition.progress.end, purgedEnd: 0)
-          await partition.begin(Record(text))
-          updates.append((try follower.log.partition(partition.id), try #require(try await cursor.next())))
-        }
-        _ = try await Partition.append(updates)
-      }
       follower.files.rememberDeletedFiles(.suffix(".wal"), .suffix(".used"))
-      try await copy("first", from: leader)
+      try await copy("first", from: leader, to: follower)
       follower.log.shared.writeAhead.checkpoint()
       let successor = try await ReplicaNode(
         leader.files.afterCrash(.everything), time: leader.time, pool: leader.pool)
       try await closing([successor]) {
-        try await copy("never committed", from: leader)
+        try await copy("never committed", from: leader, to: follower)
         let older = follower.files.afterCrash(.everything)
         for partition in try follower.log.topic(ReplicaNode.events.topic).partitions {
           try await partition.truncate(to: 1)
         }
         try await successor.lead(epoch: 2)
-        try await copy(text, from: successor)
+        try await copy(text, from: successor, to: follower)
         try await body(follower, older)
       }
     }
@@ -386,6 +388,53 @@ import Testing
     configuration.isOnlyCopy = false
     try await EventLog.open(configuration, files: files, pool: pool, time: ManualTime()).close()
     #expect(try #require(try ReplicaRecord.read(in: "/log", files: files)).replica != record.replica)
+  }
+
+  @Test(arguments: [true, false])
+  func `a node of a cluster doubts its log after a hole, until the log is known to be complete`(
+    isKilled: Bool
+  )
+    async throws
+  {
+    let start = try await disk(partitions: 3)
+    try start.createDirectories(ReplicaNode.memory)
+    let node = try await ReplicaNode(start, time: ManualTime(), pool: pool)
+    try await closing([node]) {
+      try await node.lead(epoch: 1)
+      node.log.noteLeadership(version: 5)
+      node.log.setStanding(.confirmed, asOf: node.log.doubts)
+      for text in ["a", "b"] { try await round(text, in: node.log) }
+      let replica = node.log.replica?.replica
+      try await node.crash(isKilled ? .everything : .nothing) {
+        try node.files.flipBit(in: #require(try paths(on: node.files).first), at: 100)
+      }
+      #expect(node.log.replica?.replica == replica)
+      // After a kill, the mark in memory shows that the segments have every record.
+      #expect(node.log.mayLackRecords == !isKilled)
+      try await node.crash(.everything)
+      #expect(node.log.mayLackRecords == !isKilled)
+      node.log.setStanding(.confirmed, asOf: node.log.doubts)
+      node.log.runMaintenance()
+      try await node.crash(.nothing) { try node.files.removeTree(ReplicaNode.memory) }
+      #expect(!node.log.mayLackRecords)
+    }
+  }
+
+  /// The leader may have committed both records without the follower's knowledge.
+  @Test func `a follower does not take a lost entry for an interrupted write`() async throws {
+    var settings = TopicSettings()
+    settings.partitions = 3
+    try await withReplicas(settings) { leader, follower in
+      for text in [String(repeating: "a", count: 2000), "b"] {
+        try await copy(text, from: leader, to: follower)
+      }
+      try await follower.crash(.nothing) {
+        try follower.files.flipBit(in: #require(try paths(on: follower.files).first), at: 100)
+      }
+      let partitions = try follower.log.topic(ReplicaNode.events.topic).partitions
+      #expect(partitions.map(\.progress.end) == [2, 2, 2])
+      #expect(partitions.count { $0.damage != nil } == 1)
+    }
   }
 
   @Test func `a missing segment is written again`() async throws {

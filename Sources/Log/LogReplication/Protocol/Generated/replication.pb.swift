@@ -232,6 +232,9 @@ public struct Varve_Replication_V1_Follow: Protobuf.Message {
 
   public var partitions: [Varve_Replication_V1_FollowerPartition] = []
 
+  /// True if the follower has lost write-ahead entries, so that any partition may end too early.
+  public var mayLackRecords: Bool = false
+
   private var _cluster: ByteBuffer?
   private var _generation: ByteBuffer?
   private var _replica: ByteBuffer?
@@ -244,6 +247,7 @@ public struct Varve_Replication_V1_Follow: Protobuf.Message {
     .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._replica)),
     .plain(4, .int32, MemoryLayout<Self>.offset(of: \.epoch)),
     .repeated(5, Varve_Replication_V1_FollowerPartition.self, MemoryLayout<Self>.offset(of: \.partitions)),
+    .plain(6, .bool, MemoryLayout<Self>.offset(of: \.mayLackRecords)),
   ])
 }
 
