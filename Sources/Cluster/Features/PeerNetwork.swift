@@ -35,11 +35,11 @@ package final class PeerNetwork: Sendable {
   /// Keeps connections to the nodes of the roster until the feature stops.
   package func start(
     as key: Ed25519.PrivateKey, at address: SocketAddress, offering protocols: [PeerProtocol],
+    timing: ReplicationTiming,
     _ scope: FeatureScope
   ) throws {
-    var options = PeerHost.Options()
+    var options = timing.peerOptions
     options.streamsMaximum = Self.streamsMaximum
-    options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
     var handlers: [String: PeerHost.Handler] = [
       CallRouter.protocolName: { [calls] in try await calls.accept($0) }
     ]

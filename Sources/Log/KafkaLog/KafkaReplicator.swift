@@ -120,8 +120,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     published = PublishedStatus(ReplicationStatus(role: .follower, leadership: configuration.leadership))
     var handlers = configuration.handlers
     handlers[Poll.protocolName] = { [weak self] in try await self?.respond(to: $0) }
-    var options = PeerHost.Options()
-    options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
+    let options = configuration.timing.peerOptions
     host = try PeerHost(key: configuration.key, on: group, options: options, handlers: handlers) {
       [weak self] in
       guard let self, !isStopping else { return }

@@ -110,8 +110,7 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
     handlers[ReplicationProtocol.replicate] = { [weak self] in try await self?.serveFollower($0) }
     handlers[ReplicationProtocol.fetch] = { [weak self] in try await self?.answerFetch($0) }
     handlers[ReplicationProtocol.prepare] = { [weak self] in try await self?.answerPrepare($0) }
-    var options = PeerHost.Options()
-    options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
+    let options = configuration.timing.peerOptions
     host = try PeerHost(key: configuration.key, on: group, options: options, handlers: handlers) {
       [weak self] in
       self?.handle($0)
@@ -328,7 +327,7 @@ public final class PeerReplicator: ClusterReplicator, @unchecked Sendable {
   private func readStore() async {
     repeat {
       do {
-        let value = try await store.read(timeout: timing.poll * 2)
+        let value = try await store.read(timeout: timing.read)
         term?.state.reachedStore(now: now)
         observe(value)
         noteStore(failure: nil)

@@ -158,6 +158,21 @@ import Testing
     #expect(timeouts == [500, 500, 1000, 1500, 5000])
   }
 
+  @Test(arguments: [
+    (1, [500, 2000, 2500, 200, 500, 2000, 5000, 5000]),
+    (2, [1000, 4000, 5000, 200, 500, 2000, 5000, 5000]),
+    (20, [10_000, 40_000, 50_000, 2000, 5000, 20_000, 50_000, 50_000]),
+  ])
+  func theElectionTimeoutScalesTheOtherTimeouts(seconds: Int, milliseconds: [Int]) {
+    let timing = ReplicationTiming(electionTimeout: .seconds(seconds))
+    let timeouts = [
+      timing.acknowledgement, timing.blockage, timing.diskStall, timing.stagger,
+      timing.requestTimeout(afterFailures: 0), timing.read, timing.peerOptions.silenceMaximum,
+      timing.peerOptions.handshakeTimeout,
+    ]
+    #expect(timeouts == milliseconds.map { .milliseconds($0) })
+  }
+
   @Test func anEtcdFromABackupIsReported() throws {
     let old = Leadership(nodes: 3)
     var election = election(on: 1, old.changed())

@@ -354,7 +354,8 @@ public struct LeaderState: Sendable {
   ///   joins at once.
   private mutating func beginJoin(_ now: MonotonicInstant, isReplacement: Bool) -> Bool {
     // Without etcd the join could be neither completed nor abandoned.
-    guard counted.count < Leadership.inSyncMaximum, now.since(lastStoreContact) < timing.poll * 3 else {
+    guard counted.count < Leadership.inSyncMaximum, now.since(lastStoreContact) < timing.poll + timing.read
+    else {
       return false
     }
     let candidates = followers.filter { replica, follower in

@@ -217,19 +217,38 @@ public struct ReplicationTiming: Hashable, Sendable {
   public var request = Duration.milliseconds(500)
   /// The period of probes and of reading the key.
   public var poll = Duration.seconds(1)
+  /// The timeout of the regular reading of the key.
+  public var read = Duration.seconds(2)
+  /// The time after which a silent connection to another node is closed, or a handshake is given up.
+  public var connection = Duration.seconds(5)
 
   public init() {}
 
   /// The pause between two messages of an idle stream.
   public var heartbeat: Duration { min(max(retry, electionTimeout / 8), .milliseconds(500)) }
 
-  /// Scales all times after which a node gives up on another node, or on its disk.
+  /// Scales all times after which a node gives up on another node, on etcd, or on its disk.
   public init(electionTimeout: Duration) {
     let factor = electionTimeout / self.electionTimeout
     self.electionTimeout = electionTimeout
     acknowledgement = acknowledgement * factor
     blockage = blockage * factor
     diskStall = diskStall * factor
+    // These times only grow, since a short election timeout makes neither etcd nor the network faster.
+    let growth = max(1, factor)
+    stagger = stagger * growth
+    request = request * growth
+    read = read * growth
+    connection = connection * growth
+  }
+
+  /// The options for connections between nodes.
+  public var peerOptions: PeerHost.Options {
+    var options = PeerHost.Options()
+    options.handshakeTimeout = connection
+    options.silenceMaximum = connection
+    options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
+    return options
   }
 
   /// Returns the timeout of a request to etcd. It grows after some failures, to give a slow etcd more time.

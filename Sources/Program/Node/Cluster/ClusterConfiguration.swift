@@ -17,6 +17,8 @@ package struct ClusterConfiguration: ConfigurationSection {
   package var etcd = EtcdConfiguration()
   package var bootstrap = BootstrapConfiguration()
 
+  var timing: ReplicationTiming { ReplicationTiming(electionTimeout: electionTimeout) }
+
   package init() {}
 
   var advertised: String? { advertise ?? nodeName.flatMap { bootstrap.nodes[$0] } }

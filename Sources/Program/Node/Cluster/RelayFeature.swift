@@ -10,7 +10,11 @@ import Runtime
 package struct RelayFeature: NodeFeature {
   package static let name = "relay"
 
-  package init(_ configuration: NodeConfiguration, _ context: NodeContext) {}
+  private let timing: ReplicationTiming
+
+  package init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+    timing = configuration.cluster.timing
+  }
 
   /// Returns nil on a single node.
   package func start(_ scope: FeatureScope) async throws -> Relay? {
@@ -18,7 +22,7 @@ package struct RelayFeature: NodeFeature {
     let relay = Relay(over: PeerNetwork(replication.replicator, calls: scope.context.calls), scope)
     try relay.network.start(
       as: replication.key, at: .ip(replication.listenAddress, port: replication.node.relayAddress.port),
-      offering: [relay.peerProtocol] + scope.context.provided(PeerProtocol.self), scope)
+      offering: [relay.peerProtocol] + scope.context.provided(PeerProtocol.self), timing: timing, scope)
     scope.onStop { _ in await relay.stop() }
     for port in scope.context.provided(RelayedPort.self) {
       let addresses = try relay.open(port.server)

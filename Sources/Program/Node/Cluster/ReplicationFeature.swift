@@ -84,7 +84,7 @@ package struct ReplicationFeature: NodeFeature {
       keys: keys, scope)
     var options = ReplicatorConfiguration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
-    options.timing = ReplicationTiming(electionTimeout: configuration.electionTimeout)
+    options.timing = configuration.timing
     options.handlers = control.handlers
     options.handlers[ClockComparison.protocolName] = { try await ClockComparison.respond(on: $0) }
     options.time = scope.time
