@@ -2,6 +2,7 @@
 
 import collections
 import contextlib
+import functools
 import shutil
 import signal
 import socket
@@ -104,6 +105,20 @@ def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
     expect_records(cluster.nodes, ["old", "one", "two", "three"])
     for node in cluster.nodes:
         node.stop()
+
+
+@pytest.mark.long
+def test_five_nodes_survive_the_loss_of_two_and_say_so(folder):
+    def says(text):
+        return f"survives  {text}\n" in cluster.leader().run("cluster", "status", code=None).stdout
+
+    with with_data(Cluster(folder, 5, fails_over=True)) as cluster:
+        cluster.start().settle()
+        for text in ["the loss of any two nodes", "the loss of any one node"]:
+            wait(text, functools.partial(says, text))
+            cluster.leader().kill()
+        append(cluster, "new")
+        wait("no spare node", lambda: says("no loss of a node"))
 
 
 def test_a_follower_does_not_report_the_cluster_complete_just_after_a_join(folder):

@@ -144,11 +144,12 @@ extension ReplicationAPI.Status {
   }
 
   var text: String {
+    let spareNodes = survivesLossOfAnyTwo == true ? "any two nodes" : "any one node"
     let fatal = nodes.filter { $0.connected && !survivesLossOf.contains($0.name) }.map(\.name)
     let survival =
       survivesLossOf.isEmpty
       ? "no loss of a node"
-      : "the loss of any one node" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
+      : "the loss of \(spareNodes)" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
     let domains = neededFailureDomains.map {
       $0.isEmpty
         ? ", or of any one failure domain"

@@ -181,6 +181,8 @@ package enum ReplicationAPI {
     package let unfollowedLeader: String?
     /// Writes would go on on intact logs if any one of these nodes failed now.
     package let survivesLossOf: [String]
+    /// The same holds for any two of the connected nodes together; nil without a leader.
+    package let survivesLossOfAnyTwo: Bool?
     /// The failure domains whose loss, with all their nodes, would stop writes; nil if no node has one.
     package let neededFailureDomains: [String]?
     /// The losses that the files would survive now; nil without a file system or a leader.
@@ -219,6 +221,7 @@ extension ClusterControl {
       let rest = up.count { !lost.contains($0.name) && inSync.contains($0.id) && damaged[$0.name] == nil }
       return engine.canElect(without: lost) && rest >= membership.inSyncMinimum(of: roster)
     }
+    let pairs = up.indices.flatMap { index in up[..<index].map { [$0.name, up[index].name] } }
     let domains = Dictionary(grouping: report?.failureDomains ?? [:], by: \.value).mapValues { $0.map(\.key) }
     let moving = roster.nodes.first {
       reports[$0.name]?.movesBlobs == true || report?.unmovedBlobs.contains($0.id.description) == true
@@ -292,6 +295,7 @@ extension ClusterControl {
       obstacle: leader == nil ? obstacle : nil,
       unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
       survivesLossOf: leader == nil ? [] : up.map(\.name).filter { survivesLoss(of: [$0]) },
+      survivesLossOfAnyTwo: leader == nil ? nil : !pairs.isEmpty && pairs.allSatisfy(survivesLoss),
       neededFailureDomains: leader == nil || domains.isEmpty
         ? nil : domains.filter { !survivesLoss(of: $0.value) }.keys.sorted(),
       files: moving ?? report.flatMap { $0.files.isEmpty ? nil : $0.files },
