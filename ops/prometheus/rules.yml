@@ -256,6 +256,14 @@ groups:
           summary: 'The volume server {{ $labels.instance }} has a failing disk or quarantined volumes'
           runbook: docs/operating/runbooks.md#varvevolumesquarantined
 
+      - alert: VarveBackupBehind
+        expr: varve_backup_lag_seconds{kind="records"} > 60 or varve_backup_lag_seconds{kind="content"} > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The backup of {{ $labels.job }} lacks the {{ $labels.kind }} of the last {{ $value | humanizeDuration }}'
+          runbook: docs/operating/runbooks.md#varvebackupbehind
+
       - alert: VarveBackupOverdue
         expr: time() - max by (job) (varve_backup_last_success_timestamp_seconds) > 26 * 3600
         for: 30m

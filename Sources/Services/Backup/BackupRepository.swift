@@ -322,11 +322,21 @@ func waitWhile(_ condition: @escaping @Sendable () -> Bool) async throws {
   let group = try EventLoopGroup(configuration)
   let loop = group.next()
   try await withCleanup {
-    try await loop.run { () async throws(CancellationError) in
-      while condition() { try await loop.sleep(for: .milliseconds(250)) }
-    }
+    try await loop.poll(every: .milliseconds(250), while: condition)
   } cleanup: {
     await group.shutdown()
+  }
+}
+
+extension EventLoop {
+  /// Waits for as long as a condition holds, and at most until a deadline.
+  package func poll(
+    every pause: Duration = .milliseconds(5), until deadline: MonotonicInstant = .never,
+    while condition: @escaping @Sendable () -> Bool
+  ) async throws {
+    try await run { [self] () async throws(CancellationError) in
+      while condition() && time.monotonic < deadline { try await sleep(for: pause) }
+    }
   }
 }
 

@@ -188,7 +188,8 @@ package struct LogRestore {
       partition = try await write(id, of: topicID, from: used, advance)
     }
     if used.isEmpty {
-      warn("\(id) is empty, because no backup has its records")
+      guard source.moment?.end(of: id.index, in: topicID) != 0 else { return }
+      source.lack("the records of \(id), which no backup has")
     } else if let last = used.last, last.backup != source.last.id, !partition.hasReachedMoment {
       source.lack("the records of \(id) from offset \(partition.end) on, which were deleted before they reached the backup")
     } else if used.count < all.count && used[0].backup == source.last.id {

@@ -29,18 +29,19 @@ package final class LogShipper: Sendable {
   private let log: EventLog
   private let source: any ShippingSource
   private let bytesPerSecond: Int
-  private let time: any TimeSource
+  private let loop: EventLoop
+  private var time: any TimeSource { loop.time }
   private let logger: Logger
   private let state = LockedValue(State())
   private let wakeups = AsyncStream.makeStream(of: Void.self, bufferingPolicy: .bufferingNewest(1))
 
   package init(
-    of log: EventLog, source: any ShippingSource, bytesPerSecond: Int, time: any TimeSource, logger: Logger
+    of log: EventLog, source: any ShippingSource, bytesPerSecond: Int, on loop: EventLoop, logger: Logger
   ) {
     self.log = log
     self.source = source
     self.bytesPerSecond = bytesPerSecond
-    self.time = time
+    self.loop = loop
     self.logger = logger
   }
 
@@ -90,9 +91,9 @@ package final class LogShipper: Sendable {
     let (begun, isWorking) = state.withLock { ($0.begun, $0.recordsAt != nil && $0.failure == nil) }
     guard isWorking, lag?.records ?? .zero < Self.patience else { return }
     wakeups.continuation.yield()
-    let deadline = time.monotonic.advanced(by: Self.flushTimeout)
-    while state.withLock({ $0.ended <= begun }) && time.monotonic < deadline {
-      do { try await time.sleep(for: .milliseconds(2)) } catch { return }
+    // A cancelled caller has nothing to wait for.
+    try? await loop.poll(until: time.monotonic.advanced(by: Self.flushTimeout)) { [state] in
+      state.withLock { $0.ended <= begun }
     }
   }
 
@@ -115,7 +116,7 @@ package final class LogShipper: Sendable {
     do {
       try await open { repository in
         try await withThrowingTaskGroup(of: Void.self) { group in
-          group.addTask { [self] in try await repository.loop.run { try await self.tick(on: repository.loop) } }
+          group.addTask { [self] in try await loop.run { try await self.tick() } }
           defer { group.cancelAll() }
           try await ship(to: repository)
         }
@@ -126,7 +127,7 @@ package final class LogShipper: Sendable {
     }
   }
 
-  private func tick(on loop: EventLoop) async throws(CancellationError) {
+  private func tick() async throws(CancellationError) {
     while true {
       wakeups.continuation.yield()
       try await loop.sleep(for: Self.interval)

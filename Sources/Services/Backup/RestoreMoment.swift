@@ -14,7 +14,7 @@ package struct RestoreMoment: Sendable {
   package let completeUntil: Int64
   private let last: Manifest
   /// A line for each partition with records before the cut that no backup has, because its topic was deleted.
-  package private(set) var gaps: [String] = []
+  private var gaps: [String] = []
 
   /// - Parameter time: in milliseconds since 1970.
   init(at time: Int64, in source: RestoreSource) async throws {

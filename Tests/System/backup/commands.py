@@ -1,6 +1,7 @@
 """The commands `varve backup`, and what the tests compare."""
 
 import json
+import time
 
 from ..files.files_node import FilesNode
 
@@ -24,6 +25,19 @@ def create(node, *words):
 
 def listed(node, *words):
     return [json.loads(line) for line in backup(node, "list", "--json", *words).stdout.splitlines()]
+
+
+def shipped(node, kind="content"):
+    """Waits until the backup has all that the node has acknowledged."""
+    # A query brings the last changes of files from the journal into their topic. Not every node has files.
+    node.run("query", "files", "--sql", "SELECT 1", code=None)
+    start = time.monotonic()
+
+    def is_current():
+        waited, lags = time.monotonic() - start, node.metrics()
+        return all(lags.get(f'varve_backup_lag_seconds{{kind="{each}"}}', waited) < waited for each in ("records", kind))
+
+    node.wait_until("the backup to catch up", is_current)
 
 
 def files_node(folder, disks=3, settings=None):

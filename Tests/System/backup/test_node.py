@@ -10,11 +10,12 @@ import re
 import shutil
 import threading
 import time
+import zlib
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, TRY_LATER, read, write
+from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, read, write
 from ..files.test_stalls import hanging
 from ..harness import VARVE, Node, Process, free_port, run, wait
 from ..harness.clock import Clock
@@ -148,7 +149,8 @@ def test_the_backup_after_a_kill_takes_over_what_was_written(folder):
     node.store("/video", content)
     begin(node, place, "--rate=2MiB")
     wait("a pack", lambda: list(place.glob("packs/*_0")))
-    assert "is running already" in backup(node, "create", place, code=TRY_LATER).stderr
+    begin(node, place)
+    wait("the second backup", lambda: "waiting for the backup that is running" in node.run("jobs", "list", "--json").stdout)
     node.kill()
     assert "has no backup" in backup(node, "list", place, code=BAD_DATA).stderr
     assert create(node, place, "--keep=1")["copied_bytes"] < 45 << 20
@@ -232,7 +234,8 @@ def test_a_moment_has_what_was_deleted_after_it_and_not_the_next_event(folder):
     )
     create(node, place)
     restored = files_node(folder / "restored")
-    assert "dropped-0 ends as in the backup" in recover(restored, place, "--as-of", before_the_mistake).stderr
+    losses = recover(restored, place, "--as-of", before_the_mistake, code=DATA_LOST).stderr
+    assert "the records of dropped-0 from offset 1 on" in losses
     restored.start()
     assert (values(restored, "jobs"), values(restored, "dropped")) == (["first", "second"], ["first"])
     assert "later" not in restored.run("log", "topic", "list").stdout
@@ -261,10 +264,29 @@ def test_a_file_that_was_edited_around_the_moment_returns_as_in_the_earlier_back
         create(node, place)
         node.stop()
     restored = files_node(folder / "restored")
-    warnings = recover(restored, place, "--as-of", wanted, "--accept-loss", code=DATA_LOST).stderr
-    assert "the edits of /database" in warnings
+    warnings = recover(restored, place, "--as-of", wanted, code=DATA_LOST).stderr
+    assert "the last edits of /database" in warnings
     assert restored.start().retrieve("/database") == earlier
     verify_node(restored)
+
+
+@pytest.mark.needs("root", "fuse")
+def test_an_older_version_with_the_same_checksum_is_not_taken_for_the_content(folder):
+    def pages(text):
+        page = text.ljust(4092, b".")
+        return (page + zlib.crc32(page).to_bytes(4, "little")) * 64
+
+    mount, place = folder / "mnt", folder / "backups"
+    mount.mkdir()
+    with files_node(folder / "node", settings={"files.mounts": [str(mount)]}).start() as node:
+        write(mount / "ledger", pages(b"balance 100"))
+        create(node, place)
+        with open(mount / "ledger", "r+b", 0) as file:
+            file.write(pages(b"balance 0"))
+        node.stop()
+    for chunk in node.chunks():
+        os.remove(chunk)
+    assert "/ledger has too few chunks" in recover(node, place, code=DATA_LOST).stderr
 
 
 @pytest.mark.needs("root", "fuse")
@@ -304,8 +326,9 @@ def test_a_moment_names_the_partitions_whose_records_are_in_no_backup(folder):
 
     wait("compaction and retention", are_removed)
     last = create(node, place)
-    for name, options, state in (("both", [], "ends as in the backup"), ("later", ["--backup", last["id"]], "is empty")):
-        warnings = recover(Node(folder / name), place, "--as-of", before_the_mistake, *options).stderr
+    cases = (("both", [], "from offset 0 on", DATA_LOST), ("later", ["--backup", last["id"]], "is empty", 0))
+    for name, options, state, code in cases:
+        warnings = recover(Node(folder / name), place, "--as-of", before_the_mistake, *options, code=code).stderr
         assert "compacted-0 may lack values" in warnings and f"expiring-0 {state}" in warnings
 
 
@@ -316,11 +339,11 @@ def status(node):
 def test_the_schedule_reports_a_vanished_location_and_damage(folder):
     clock, place = Clock(folder), folder / "backups"
     clock.control()
-    node = Node(folder / "node", {"backup.location": str(place), "backup.interval": "7d", "backup.keep": 1})
+    node = Node(folder / "node", {"backup.location": str(place), "backup.interval": "7d", "backup.history": "1s"})
     node.run("log", "topic", "create", "jobs")
     node.run("log", "append", "jobs", os.urandom(20_000).hex())
     node.start(env=clock.environment).wait_for_lines("backup complete")
-    assert re.search(r"backup  \S+Z, 0 h \d+ min ago", status(node))
+    assert re.search(r"last point: \S+Z, 0 h \d+ min ago", status(node))
     [pack] = place.glob("packs/*")
     flip(pack, pack.stat().st_size // 2)
     place.rename(folder / "unmounted")
@@ -333,7 +356,7 @@ def test_the_schedule_reports_a_vanished_location_and_damage(folder):
     assert len(listed(node)) == 2
     clock.advance(300)
     node.wait_for_lines("backup complete", count=2)
-    assert "1 backup intact" in backup(node, "verify").stdout
+    assert "1 backup intact" in backup(node, "verify", "--backup", listed(node)[-1]["id"]).stdout
     node.wait_until("the end of the report", lambda: "warning: backup" not in status(node))
 
 
@@ -373,8 +396,7 @@ def test_a_restored_copy_does_not_continue_the_backups_of_its_original_by_itself
     (folder / "unmounted").rename(folder / "backups")
     copy.start().wait_until("the report", lambda: "run `varve backup create` once" in status(copy))
     assert listed(copy) == [last]
-    # The command is refused while an attempt of the schedule is running.
-    wait("the command", lambda: create(copy), ignoring=AssertionError)
+    create(copy)
     copy.wait_for_lines("backup complete", count=2)
 
 
@@ -542,16 +564,15 @@ def test_a_node_backs_up_to_a_bucket_on_its_schedule(folder):
     s3.client.create_bucket(Bucket="safe")
     settings = {"backup.location": "s3://safe/lake", "backup.endpoint": s3.url, "backup.access_key": s3.access_key}
     settings["backup.secret_key_file"] = write(folder / "secret", s3.secret_key)
-    node = files_node(folder / "node", settings=settings | {"backup.interval": "1s", "backup.keep": 1})
+    node = files_node(folder / "node", settings=settings | {"backup.interval": "1s", "backup.history": "1s"})
     node.store("/file", content := os.urandom(1_500_000))
-    first, *_ = node.start().wait_for_lines("backup complete", count=3)
+    # The first point of each day stays.
+    _, second, *_ = node.start().wait_for_lines("backup complete", count=4)
     node.stop()
-    assert f"lake/backups/{first['backup']}" not in s3.keys("safe")
+    assert f"lake/backups/{second['backup']}" not in s3.keys("safe")
     backup(node, "verify")
     restored = files_node(folder / "restored", settings=settings)
-    recover(
-        restored,
-    )
+    recover(restored)
     assert restored.retrieve("/file") == content
 
 

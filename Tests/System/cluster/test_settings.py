@@ -56,12 +56,12 @@ def test_a_setting_changes_by_an_edit_on_any_node_and_not_by_a_failover(folder):
         wait("the table", lambda: "edited" in outdated.run("projections", "show", "poll", code=None).stdout)
         found = retentions(outdated)
         assert (found["jobs"], found["later"]) == ("7d", "forever")
-        assert "varve.baseline.cluster" not in found and not (folder / "backups").exists()
+        assert "varve.baseline.cluster" not in found and len(outdated.lines("backup complete")) <= 1
 
         edited.stop()
-        edited.settings |= {"history.cluster": "1h", "backup.interval": "1h", "topics": {"jobs": {"retention_age": "30d"}}}
+        edited.settings |= {"history.cluster": "1h", "backup.interval": "2s", "topics": {"jobs": {"retention_age": "30d"}}}
         edited.start()
-        outdated.wait_for_lines("backup complete")
+        outdated.wait_for_lines("backup complete", count=2)
         wait("the limit of history", lambda: "varve.baseline.cluster" in retentions(outdated))
         assert retentions(outdated)["jobs"] == "30d"
         wait("the warning", lambda: has_reported(first, "topics.jobs.retention_age is 7d here and 30d in the cluster"))

@@ -66,6 +66,8 @@ CASES = [
     ("StripesLost", "varve_files_lost_stripes", 1, 0, {}),
     ("VolumesQuarantined", "SeaweedFS_volumeServer_io_quarantine", 1, 0, {}),
     ("VolumesQuarantined", "SeaweedFS_volumeServer_disk_error_status", 1, 0, {}),
+    ("BackupBehind", "varve_backup_lag_seconds,kind=records", 61, 60, {}),
+    ("BackupBehind", "varve_backup_lag_seconds,kind=content", HOUR + 1, HOUR, {}),
     ("BackupOverdue", "varve_backup_last_success_timestamp_seconds", f"{-26 * HOUR - 1}+60", f"{-26 * HOUR}+60", {}),
     ("ScrubOverdue", "varve_scrub_last_success_timestamp_seconds,kind=log", f"{-2 * DAY - 1}+60", f"{-2 * DAY}+60", SCRUB),
     ("ScrubOverdue", "process_start_time_seconds", -2 * DAY, -DAY, SCRUB),

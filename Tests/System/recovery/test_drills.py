@@ -11,6 +11,7 @@ import shutil
 
 import pytest
 
+from ..backup.commands import shipped
 from ..cluster.applications import ORDERS, Shop
 from ..cluster.files import FilesCluster
 from ..files.files_node import BAD_DATA, DATA_LOST, delete_disk, read
@@ -76,7 +77,8 @@ class Site:
         shared = self.capture.settings | (postgres.node_settings() if postgres else {})
         shared |= {"files.disks": {name: {"path": f"disks/{name}", "min_free": 0} for name in "abc"[: 1 if count > 1 else 3]}}
         shared |= {"files.data_chunks": 2, "files.parity_chunks": 1, "files.lease": "1s", "files.keep_deleted": "0s"}
-        shared |= {"backup.location": str(folder / "backups")}
+        self.backups = folder / "backups"
+        shared |= {"backup.location": str(self.backups)}
         self.cluster = FilesCluster(folder, count, lambda _: settings(issuer) | shared, fails_over=True)
         self.first, *self.others = self.nodes = self.cluster.nodes
 
@@ -92,7 +94,16 @@ class Site:
         for client in self.clients:
             client.write(self.first)
 
+    def unmount_backups(self):
+        """The next writes do not reach the backup, so that a restore loses records which the clients have seen."""
+        self.backups.rename(self.backups.with_name("unmounted"))
+
+    def mount_backups(self):
+        with contextlib.suppress(FileNotFoundError):
+            self.backups.with_name("unmounted").rename(self.backups)
+
     def start(self):
+        self.mount_backups()
         for node in self.nodes:
             if not node.is_running:
                 node.launch()
@@ -116,6 +127,8 @@ class Site:
         """Runs a command of the section that the operator is reading, with values for its words in capitals."""
         __tracebackhide__ = True
         assert command in self.commands
+        if command.split()[1] in ("recover", "backup"):
+            self.mount_backups()
         values |= {"NAME": node.name, "ADDRESS": node.address, "CLUSTER": "lake"}
         words = [values.get(word, word) for word in command.split()[1:]]
         return node.run(*words, *(["--yes"] if words[0] == "recover" else []), *node.arguments(), code=code)
@@ -144,6 +157,7 @@ class Site:
 def data_directory(site):
     site.destroy([site.first], "data")
     if site.is_cluster:
+        site.mount_backups()
         assert "varve cluster join --replace" in site.first.run("recover", *site.first.arguments(), code=BAD_DATA).stderr
         site.read_guide("A node of a cluster is lost")
         token = site.run(site.cluster.leader(), "varve cluster token").stdout.strip()
@@ -205,7 +219,8 @@ def mistake(site):
     # The group fails if it ever reads this record.
     site.first.run("log", "append", site.clients[0].name, "not JSON")
     site.read_guide("A mistake")
-    site.run(site.first, "varve backup create")
+    site.mount_backups()
+    shipped(site.cluster.leader() if site.is_cluster else site.first)
     site.destroy(site.nodes)
     site.run(site.first, "varve recover --as-of MOMENT", MOMENT=before)
     site.grow_from_the_backup()
@@ -229,6 +244,7 @@ LONG = {(database, 3), (everything, 1), (mistake, 1)}
 def drill(site, loss, survivors):
     group = site.clients[0]
     site.first.run("backup", "create", *site.first.arguments())
+    site.unmount_backups()
     records, files = list(group.stored), dict(site.mount.files)
     site.write()
     loss(site)

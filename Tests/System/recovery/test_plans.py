@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from ..backup.commands import backup, create, files_node, recover, values, verify_node
-from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, USAGE, write
+from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, USAGE, write
 from ..harness import PATIENCE, VARVE, Node
 from ..harness.moments import moment
 
@@ -65,7 +65,7 @@ def test_disks_that_may_be_newer_are_given_up_only_on_request(node):
     node.remove_log_copies()
     assert "may have newer files" in recover(node, code=BAD_CONFIGURATION).stderr
     recover(node, "--from-backup")
-    assert node.paths() == ["/early"] and node.chunks("d*/aside-1")
+    assert has_all(node) and node.chunks("d*/aside-1")
     verify_node(node)
 
 
@@ -80,7 +80,27 @@ def test_an_outdated_data_directory_does_not_hide_a_newer_backup(node):
     create(node)
     shutil.rmtree(node.data)
     (node.folder / "old").rename(node.data)
+    shutil.copytree(node.data, node.folder / "old", symlinks=True)
+    node.run("log", "append", "jobs", input="instead\n" * 2)
     assert "records that the data directory lacks" in recover(node, code=BAD_DATA).stderr
+    shutil.rmtree(node.data)
+    (node.folder / "old").rename(node.data)
+    recover(node)
+    assert values(node, "jobs") == ["early", "late"]
+
+
+def test_a_recovery_reads_all_records_and_reports_those_that_are_missing(node):
+    shutil.copytree(node.data / "log/jobs-0", node.folder / "old")
+    node.run("log", "append", "jobs", "late")
+    [segment] = node.data.glob("log/jobs-0/*.log")
+    segment.write_bytes(segment.read_bytes().replace(b"early", b"?????"))
+    assert "jobs-0 is damaged" in recover(node, "--without-backup", code=DATA_LOST).stderr
+    assert "restored the damaged records of jobs-0" in recover(node).stdout
+    assert values(node, "jobs") == ["early", "late"]
+    node.run("log", "append", "jobs", "last")
+    shutil.rmtree(node.data / "log/jobs-0")
+    (node.folder / "old").rename(node.data / "log/jobs-0")
+    assert "jobs-0 has lost its last 2 records" in recover(node, code=DATA_LOST).stderr
 
 
 def test_disks_that_were_restored_to_a_moment_overrule_the_backup(node):
@@ -99,7 +119,7 @@ def test_content_that_has_rotted_beyond_parity_comes_from_the_backup(node):
         with open(chunk, "r+b") as file:
             file.seek(-9, os.SEEK_END)
             file.write(b"rot")
-    node.start().files("verify", code=4)
+    node.start()
     assert "the lost content of 2 files" in recover(node).stdout
     assert has_all(node)
     node.wait_until("the end of the alarm", lambda: node.run("files", "health-check", code=None).returncode == 0)

@@ -61,7 +61,7 @@ public struct WriteAheadRepair {
   /// An empty file that says that any partition may lack synced records. It outlasts the damaged file, which the replay removes.
   private var lossMark: FilePath { log / "write-ahead-loss" }
 
-  func hasLossMark() throws(FileError) -> Bool { try files.exists(lossMark) }
+  public func hasLossMark() throws(FileError) -> Bool { try files.exists(lossMark) }
 
   func removeLossMark() throws(FileError) {
     if try hasLossMark() { try files.removeDurably(lossMark) }

@@ -167,7 +167,6 @@ struct RecoverCommand: DataCommand {
       try await disks.takeLastChanges(configuration, console)
     }
     try await restore.run()
-    for loss in source.moment?.gaps ?? [] { source.lack(loss) }
     // An operator who names a moment or a point wants to lose the later records.
     for (topic, count) in survey.laterRecords.sorted(by: { $0.key < $1.key })
     where moment == nil && backup == nil && !(keepsDisks && CopiedTopic(rawValue: topic.text) != nil) {

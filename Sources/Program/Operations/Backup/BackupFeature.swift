@@ -7,6 +7,7 @@ import Core
 package import Disk
 import EventLog
 import Features
+import FileService
 import HTTP
 import JSON
 package import Node
@@ -144,8 +145,8 @@ final class BackupState: Sendable {
     if busyLocations.withLock({ $0.contains(target) }) {
       _ = observer.begin("waiting for the backup that is running", 0)
     }
-    while !busyLocations.withLock({ $0.insert(target).inserted }) {
-      try await time.sleep(for: .milliseconds(20))
+    try await node.loop.poll(every: .milliseconds(50)) { [busyLocations] in
+      !busyLocations.withLock { $0.insert(target).inserted }
     }
     defer { busyLocations.withLock { _ = $0.remove(target) } }
     var configuration = node.configuration.backup

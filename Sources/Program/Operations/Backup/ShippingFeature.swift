@@ -42,7 +42,7 @@ struct ShippingFeature: NodeFeature {
     let backup = configuration.backup
     let shipper = LogShipper(
       of: log, source: NodeContent(configuration, scope.features, log),
-      bytesPerSecond: backup.rate ?? BackupConfiguration.servingRate, time: scope.time, logger: scope.logger)
+      bytesPerSecond: backup.rate ?? BackupConfiguration.servingRate, on: scope.context.monitorLoop, logger: scope.logger)
     guard scope.isServing else { return shipper }
     self.shipper.withLock { $0 = shipper }
     let observer = BackupObserver { [logger = scope.logger] in
@@ -87,10 +87,8 @@ struct ShippingFeature: NodeFeature {
       reading.cancel()
       await reading.value
     }
-    return { [time = scope.time] in
-      while outcome.withLock({ $0 == nil }) && time.monotonic < deadline {
-        try await time.sleep(for: .milliseconds(5))
-      }
+    return { [loop = scope.context.monitorLoop] in
+      try await loop.poll(until: deadline) { outcome.withLock { $0 == nil } }
       return outcome.withLock { $0 ?? nil }
     }
   }

@@ -120,7 +120,10 @@ package struct Survey: Sendable {
     let lacking = log.records(onlyIn: source.last).filter { !Self.isBookkeeping($0.key) }
     // After a restore or a repair, the same offsets have other records.
     if continuity != .departs { laterRecords = later }
-    if case .isSetBack = continuity { remains.log = later.isEmpty ? .outdated : .behindBackup }
+    // A follower that has stopped first lacks the last cuts of its leader, which is no reason to give up its log.
+    if case .isSetBack = continuity, !remains.isMember || !lacking.isEmpty || shared != source.last.ends {
+      remains.log = later.isEmpty ? .outdated : .behindBackup
+    }
     let only = (log: later.values.reduce(0, &+), backup: lacking.values.reduce(0, &+))
     findings.append(
       ("", "the log has \(only.log.counted("record")) that the backup lacks, and lacks \(only.backup) that the backup has"))
@@ -167,7 +170,8 @@ package struct Survey: Sendable {
       let known = try directory.leadership()
       let stored = try ReplicaRecord.read(in: directory.log, files: files)
       let names = known.inSync.map { known.roster.name(of: $0.node) }.joined(separator: ", ")
-      let isInSync = isLogReadable && known.inSync.contains { $0.replica == stored?.replica }
+      let isWhole = try isLogReadable && !WriteAheadRepair(in: directory.log, files: files).hasLossMark()
+      let isInSync = isWhole && known.inSync.contains { $0.replica == stored?.replica }
       findings += [
         (
           "cluster",
