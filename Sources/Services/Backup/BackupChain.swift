@@ -94,12 +94,13 @@ package struct BackupChain: Sendable {
       let segments = increment.segments
       for extent in increment.partitions {
         var end = ends[extent.key] ?? records[extent.key]?.end ?? 0
-        for (base, entry) in segments.isEmpty ? [] : segments[extent.folder] ?? [] {
+        if extent.end <= end { continue }
+        for (base, entry) in segments[extent.folder] ?? [] {
           guard base <= max(end, extent.first), let next = Int64(entry.version) else { return false }
           end = max(end, next)
         }
         guard extent.end <= max(end, extent.first) else { return false }
-        ends[extent.key] = end
+        ends[extent.key] = extent.end
       }
     }
     return true
@@ -107,15 +108,17 @@ package struct BackupChain: Sendable {
 
   private mutating func addRecords(of increment: Manifest) {
     let segments = increment.segments
-    if segments.isEmpty { return }
-    for extent in increment.partitions {
+    for extent in increment.partitions where extent.end > records[extent.key]?.end ?? 0 {
       for (base, entry) in segments[extent.folder] ?? [] {
         Self.add(entry, from: base, of: extent, to: &records[extent.key, default: Records()])
       }
+      if extent.first > records[extent.key]?.end ?? 0 { records[extent.key] = Records(end: extent.first) }
     }
   }
 
-  private static func add(_ entry: BackupEntry, from base: Int64, of extent: PartitionCut.Extent, to records: inout Records) {
+  private static func add(
+    _ entry: BackupEntry, from base: Int64, of extent: PartitionCut.Extent, to records: inout Records
+  ) {
     guard let next = Int64(entry.version), next > records.end else { return }
     defer { records.end = next }
     // The node has deleted the records in between before it could ship them.
@@ -183,7 +186,9 @@ extension BackupRepository {
       // A node that a restore has replaced may have written a few increments more.
       if increment.lineage < point.lineage { return true }
       guard increment.lineage == point.lineage else {
-        obstacle = obstacle ?? "\(location)/\(file.path) continues the backup \(increment.lineage), which cannot be read"
+        obstacle =
+          obstacle
+          ?? "\(location)/\(file.path) continues the backup \(increment.lineage), which cannot be read"
         return false
       }
       if earlier != nil {

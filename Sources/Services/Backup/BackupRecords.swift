@@ -5,9 +5,10 @@ package import Runtime
 /// The records of a backup, as a copy from which a log heals.
 package final class BackupRecords: BackupCopy {
   /// Opens the repository for one request.
-  package typealias Opener = @Sendable (
-    _ body: @escaping @Sendable (BackupRepository) async throws -> ByteBuffer
-  ) async throws -> ByteBuffer
+  package typealias Opener =
+    @Sendable (
+      _ body: @escaping @Sendable (BackupRepository) async throws -> ByteBuffer
+    ) async throws -> ByteBuffer
 
   /// The place at which the last response has ended, so that a long range does not read its segment from the beginning each time.
   private struct Position {
@@ -73,16 +74,20 @@ package final class BackupRecords: BackupCopy {
     for copy in state.withLock({ $0.copies }) where copy.point.milliseconds >= request.outdatedBefore {
       guard let extent = copy.partitions.first(where: { $0.key == request.partition }) else { continue }
       var end = extent.end
-      if let timeline = request.timeline, let origin = TopicTimeline.ID(value: copy.timelines[extent.topicID] ?? 0) {
+      if let timeline = request.timeline,
+        let origin = TopicTimeline.ID(value: copy.timelines[extent.topicID] ?? 0)
+      {
         end = timeline.resumption(of: end, in: extent.index, from: origin)
       }
       let segments = copy.segments[extent.folder] ?? []
-      guard range.lowerBound < end, let index = segments.lastIndex(where: { $0.base <= range.lowerBound }) else {
+      guard range.lowerBound < end, let index = segments.lastIndex(where: { $0.base <= range.lowerBound })
+      else {
         continue
       }
       end = min(end, segments.dropFirst(index + 1).first?.base ?? end)
       do {
-        let batches = try await read(range.lowerBound..<end, wanted: range.upperBound, in: segments[index], repository)
+        let batches = try await read(
+          range.lowerBound..<end, wanted: range.upperBound, in: segments[index], repository)
         if !batches.isEmpty { return batches }
       } catch let damage as BackupDamage {
         failure = damage
@@ -98,7 +103,9 @@ package final class BackupRecords: BackupCopy {
     _ repository: BackupRepository
   ) async throws -> ByteBuffer {
     var position = Position(entry: segment.entry, offset: segment.base)
-    if let last = state.withLock({ $0.position }), last.entry == segment.entry, last.offset <= offsets.lowerBound {
+    if let last = state.withLock({ $0.position }), last.entry == segment.entry,
+      last.offset <= offsets.lowerBound
+    {
       position = last
     }
     var batches = ByteBuffer()
@@ -111,7 +118,9 @@ package final class BackupRecords: BackupCopy {
         for header in headers {
           let batch = bytes.split(header.totalBytes)
           position.offset = header.nextOffset
-          if offsets.lowerBound <= header.baseOffset && header.nextOffset <= offsets.upperBound { batches.append(batch) }
+          if offsets.lowerBound <= header.baseOffset && header.nextOffset <= offsets.upperBound {
+            batches.append(batch)
+          }
         }
         return batches.count < Self.responseBytes && position.offset < min(wanted, offsets.upperBound)
       }

@@ -25,7 +25,8 @@ package struct BackupObserver: Sendable {
 extension BackupObserver {
   /// Cancels `body` once it has reported no progress for some minutes. A limit on the whole time would fit no size of data.
   package func withDeadline<Output: Sendable>(
-    _ time: any TimeSource, stallMinutes: Int = 15, _ body: @escaping @Sendable (BackupObserver) async throws -> Output
+    _ time: any TimeSource, stallMinutes: Int = 15,
+    _ body: @escaping @Sendable (BackupObserver) async throws -> Output
   ) async throws -> Output {
     let progress = LockedValue(time.monotonic)
     let beat: @Sendable () -> Void = { progress.withLock { $0 = time.monotonic } }
@@ -93,7 +94,9 @@ package struct BackupRepository: Sendable {
   package var location: String { store.location }
 
   package static func path(_ id: BackupID) -> String { "\(manifestFolder)/\(id)" }
-  static func path(_ id: PackID) -> String { id.isIncrement ? IncrementFile.path(of: id.number) : "\(packFolder)/\(id)" }
+  static func path(_ id: PackID) -> String {
+    id.isIncrement ? IncrementFile.path(of: id.number) : "\(packFolder)/\(id)"
+  }
 
   func damage(_ path: String, _ problem: String) -> BackupDamage {
     BackupDamage(description: "\(location)/\(path) \(problem)")

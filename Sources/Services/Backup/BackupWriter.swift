@@ -60,7 +60,8 @@ package final class BackupWriter {
     }
     // Pruning relies on the order of the names, also after the clock was set back.
     let (increment, nextIncrement) = try await repository.lastIncrement()
-    let latest = (backups + packs.keys.map(\.backup) + [increment?.id].compactMap(\.self)).max()?.milliseconds ?? 0
+    let latest =
+      (backups + packs.keys.map(\.backup) + [increment?.id].compactMap(\.self)).max()?.milliseconds ?? 0
     let now = time.wall.milliseconds
     var manifest = Manifest(
       id: BackupID(milliseconds: max(now, latest + 1)), source: source)

@@ -55,9 +55,12 @@ package struct LogOutline: Sendable {
       }
       topics[topic.id] = Topic(topic.name, timeline, ends: ends)
       topics[topic.id]?.isMarked = !marks.isDisjoint(with: [topic.name.text, TopicName.metadata.text])
-      guard topic.name == .moments, let end = backup.end(of: LogMoment.Key(topic.id, 0)), end > 0 else { continue }
+      guard topic.name == .moments, let end = backup.end(of: LogMoment.Key(topic.id, 0)), end > 0 else {
+        continue
+      }
       // The record may have been deleted or damaged since, and then shows nothing.
-      var reader = try? log.partition(topic.partitions[0], of: topic).reader(from: .offset(LogOffset(end - 1)))
+      var reader = try? log.partition(topic.partitions[0], of: topic).reader(
+        from: .offset(LogOffset(end - 1)))
       if let batch = try? reader?.next() { momentDigest = try batch.digest(at: end - 1) }
     }
     restoreEpoch = backup.timeline
@@ -120,11 +123,14 @@ package enum Continuity: Equatable, Sendable {
       let timeline = topic.timeline
       let origin = TopicTimeline.ID(value: backup.timelines[extent.topicID] ?? 0) ?? timeline.id
       // A timeline that began before the backup, and not from the backup's timeline, is one that the backup has left behind.
-      let isForked = topic.isMarked || timeline.descends(from: origin) || timeline.id != origin && timeline.beganAt > backup.time
+      let isForked =
+        topic.isMarked || timeline.descends(from: origin)
+        || timeline.id != origin && timeline.beganAt > backup.time
       let end = topic.ends.indices.contains(extent.index) ? topic.ends[extent.index] ?? .max : .max
       let isShort = min(end, timeline.resumption(of: extent.end, in: extent.index, from: origin)) < extent.end
       let hasOtherMoment =
-        topic.name == .moments && log.momentDigest != 0 && ![0, log.momentDigest].contains(backup.momentDigest)
+        topic.name == .moments && log.momentDigest != 0
+        && ![0, log.momentDigest].contains(backup.momentDigest)
       if isForked { hasForked = true }
       guard isShort || hasOtherMoment else { continue }
       if isForked { departs = true } else { behind.insert(topic.name) }
@@ -139,7 +145,10 @@ package enum Continuity: Equatable, Sendable {
     let lacking = log.records(onlyIn: backup)
     let worst = lacking.max { ($0.value, $1.key) < ($1.value, $0.key) }
     self = .isSetBack(
-      evidence: worst.map { "\($0.value.counted("record")) of \($0.key)" + (lacking.count > 1 ? ", and records of other topics," : "") }
+      evidence: worst.map {
+        "\($0.value.counted("record")) of \($0.key)"
+          + (lacking.count > 1 ? ", and records of other topics," : "")
+      }
         ?? "changes")
   }
 

@@ -70,7 +70,8 @@ extension BackupRepository {
     take: (IncrementFile, Result<Output, any Error>) async throws -> Bool
   ) async throws {
     var goesOn = true
-    for folder in try await incrementFolders() where goesOn && folder.first + IncrementFile.filesPerFolder > first {
+    for folder in try await incrementFolders()
+    where goesOn && folder.first + IncrementFile.filesPerFolder > first {
       let files = try await increments(in: folder.path).filter { $0.number >= first }
       try await forEach(files, ahead: 16, load: load) { file, outcome in
         observer.heartbeat()
@@ -130,7 +131,9 @@ extension BackupRepository {
   }
 
   private func manifest(ending bytes: ByteBuffer, of file: IncrementFile) throws -> Manifest {
-    do { return try codec.increment(file.number, ending: bytes) } catch let error where !(error is CommandFailure) {
+    do { return try codec.increment(file.number, ending: bytes) } catch let error
+      where !(error is CommandFailure)
+    {
       throw damage(file.path, "cannot be read: \(error)")
     }
   }
@@ -186,7 +189,9 @@ extension BackupCodec {
       bytesMaximum: bytesMaximum)
     let pack = PackID(increment: number, id: id)
     for entry in manifest.entries.indices {
-      for piece in manifest.entries[entry].pieces.indices { manifest.entries[entry].pieces[piece].pack = pack }
+      for piece in manifest.entries[entry].pieces.indices {
+        manifest.entries[entry].pieces[piece].pack = pack
+      }
     }
     return manifest
   }
@@ -223,7 +228,9 @@ final class IncrementCache: Sendable {
 
   private func write(_ bytes: ByteBuffer, to state: inout State) throws -> Bool {
     let files = LocalFileSystem()
-    guard try files.space(at: directory).availableBytes / Self.shareOfFreeSpace > state.bytes else { return false }
+    guard try files.space(at: directory).availableBytes / Self.shareOfFreeSpace > state.bytes else {
+      return false
+    }
     if state.file == nil {
       let (file, path) = try files.createTemporaryFile(in: directory, for: "varve-increments")
       try files.remove(path)
@@ -235,7 +242,8 @@ final class IncrementCache: Sendable {
 
   func read(_ range: Range<Int>, of number: Int) throws -> ByteBuffer? {
     let (file, part) = state.withLock { ($0.file, $0.parts[number]) }
-    guard let file, let part, part.range.lowerBound <= range.lowerBound, range.upperBound <= part.range.upperBound
+    guard let file, let part, part.range.lowerBound <= range.lowerBound,
+      range.upperBound <= part.range.upperBound
     else { return nil }
     let start = part.position + range.lowerBound - part.range.lowerBound
     return try file.contents(in: start..<start + range.count)

@@ -191,7 +191,9 @@ package struct LogRestore {
       guard source.moment?.end(of: id.index, in: topicID) != 0 else { return }
       source.lack("the records of \(id), which no backup has")
     } else if let last = used.last, last.backup != source.last.id, !partition.hasReachedMoment {
-      source.lack("the records of \(id) from offset \(partition.end) on, which were deleted before they reached the backup")
+      source.lack(
+        "the records of \(id) from offset \(partition.end) on, which were deleted before they reached the backup"
+      )
     } else if used.count < all.count && used[0].backup == source.last.id {
       warn(
         "\(id) begins at offset \(partition.start): earlier records were deleted before the backup \(source.last.id)"

@@ -101,7 +101,8 @@ package final class LogShipper: Sendable {
 
   /// Throws if the log is behind a backup, since such a log must take no writes.
   package func requireCurrent(_ head: BackupHead, at location: String) async throws {
-    let continuity = Continuity(of: try await LogOutline(of: log, comparedWith: head.manifest), after: head.manifest)
+    let continuity = Continuity(
+      of: try await LogOutline(of: log, comparedWith: head.manifest), after: head.manifest)
     if case .isSetBack = continuity, let refusal = continuity.refusal(at: location) { throw refusal }
   }
 
@@ -165,13 +166,15 @@ package final class LogShipper: Sendable {
       }
       return nil
     }
-    let continuity = Continuity(of: try await LogOutline(of: log, comparedWith: head.manifest), after: head.manifest)
+    let continuity = Continuity(
+      of: try await LogOutline(of: log, comparedWith: head.manifest), after: head.manifest)
     if let refusal = continuity.refusal(at: repository.location) {
       if case .isSetBack = continuity { throw refusal }
       fail(refusal, isRefused: true)
       return nil
     }
-    return ShippingSession(after: head, in: repository, log: log, source: source, bytesPerSecond: bytesPerSecond)
+    return ShippingSession(
+      after: head, in: repository, log: log, source: source, bytesPerSecond: bytesPerSecond)
   }
 
   private func record(_ session: ShippingSession, began: MonotonicInstant) {

@@ -182,7 +182,9 @@ package struct Manifest: Hashable, Sendable {
     point = id
   }
 
-  package var ends: [LogMoment.Key: Int64] { Dictionary(partitions.map { ($0.key, $0.end) }) { first, _ in first } }
+  package var ends: [LogMoment.Key: Int64] {
+    Dictionary(partitions.map { ($0.key, $0.end) }) { first, _ in first }
+  }
 
   package func end(of partition: LogMoment.Key) -> Int64? { partitions.first { $0.key == partition }?.end }
 

@@ -90,7 +90,9 @@ package enum RecoveryPlan: Equatable, Sendable {
     if remains.isMember && !remains.isRunning {
       self = .continueAlone
     } else {
-      self = [.lost, .outdated].contains(remains.log) && remains.hasBackup ? .restore(keepsDisks: keepsDisks) : .complete
+      self =
+        [.lost, .outdated].contains(remains.log) && remains.hasBackup
+        ? .restore(keepsDisks: keepsDisks) : .complete
     }
   }
 

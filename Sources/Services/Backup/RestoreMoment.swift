@@ -21,7 +21,8 @@ package struct RestoreMoment: Sendable {
     let last = source.last
     guard time <= last.time else {
       throw CommandFailure(
-        .data, "that moment is after the backup, whose last change is from \(BackupID(milliseconds: last.time).time)",
+        .data,
+        "that moment is after the backup, whose last change is from \(BackupID(milliseconds: last.time).time)",
         hint: "leave out --as-of to restore all that the backup has, or make a newer backup")
     }
     let (recorded, damage) = try await source.recordedCuts()

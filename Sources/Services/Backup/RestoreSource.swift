@@ -47,7 +47,9 @@ package struct RestoreSource: Sendable {
     // It is counted from the newest point, so that a later restore gets a higher one whichever state it takes.
     let newest = points[points.count - 1]
     var latest = BackupStamp(last)
-    if newest != last.id, let point = try await repository.intactManifest(of: newest) { latest = BackupStamp(point) }
+    if newest != last.id, let point = try await repository.intactManifest(of: newest) {
+      latest = BackupStamp(point)
+    }
     epoch = latest.epoch(restoredAt: now) + max(0, last.epoch - latest.epoch)
     if let moment { self.moment = try await RestoreMoment(at: moment, in: self) }
   }
@@ -76,7 +78,9 @@ package struct RestoreSource: Sendable {
       do {
         let reach = try await repository.follow(try await repository.manifest(of: id))
         if let damaged, reach.last.id < damaged.id { break }
-        if let damaged { repository.observer.warn("\(damaged.damage); the backup \(id) and its increments are read instead") }
+        if let damaged {
+          repository.observer.warn("\(damaged.damage); the backup \(id) and its increments are read instead")
+        }
         obstacle = reach.obstacle
         return reach.last
       } catch let damage as BackupDamage {
@@ -160,5 +164,7 @@ package struct RestoreSource: Sendable {
 }
 
 extension FilePath {
-  package static var temporaryDirectory: FilePath { FilePath(getenv("TMPDIR").map { String(cString: $0) } ?? "/tmp") }
+  package static var temporaryDirectory: FilePath {
+    FilePath(getenv("TMPDIR").map { String(cString: $0) } ?? "/tmp")
+  }
 }

@@ -30,11 +30,13 @@ package protocol ShippingSource: Sendable {
   /// A mutex that keeps replaced content readable.
   var removals: AsyncMutex? { get }
   /// Returns the content that the first events in a range name, and the offset of the next page; nil while its service is not running.
-  func content(in offsets: Range<Int64>, of partition: Partition) async throws -> (content: [NamedContent], next: Int64)?
+  func content(in offsets: Range<Int64>, of partition: Partition) async throws -> (
+    content: [NamedContent], next: Int64
+  )?
   /// Sets the fields of a manifest that do not concern the log.
-  func describe(_ manifest: inout Manifest) async throws
+  func describe(_ manifest: inout Manifest)
   /// Returns all files with keys if they have changed since `known`, and are fit to replace the keys in the backup; otherwise nil.
-  func secrets(unless known: [String: ByteBuffer]?) async throws -> [String: ByteBuffer]?
+  func secrets(unless known: [String: ByteBuffer]?) async -> [String: ByteBuffer]?
 }
 
 /// Continues a backup from its head, one round at a time. After an error, a new session begins at the head again.
@@ -49,6 +51,8 @@ package struct ShippingSession {
   private static let itemsMaximum = 8192
   /// The time after which a round reads no more content, so that slow disks do not hold up the records.
   private static let contentTime = Duration.milliseconds(250)
+  /// The time for which content that cannot be read is tried again, since a disk or a node may return.
+  private static let contentPatience = Duration.seconds(60)
 
   private let log: EventLog
   private let source: any ShippingSource
@@ -60,6 +64,8 @@ package struct ShippingSession {
   private var changeCount: Int?
   /// The bytes of content that the next round may take, and their limit.
   private var contentBudget: (bytes: Int, maximum: Int)
+  /// The time since which no content could be read.
+  private var failingSince: MonotonicInstant?
   /// The reason why some content has been left to the next point.
   package private(set) var skippedContent: String?
 
@@ -71,7 +77,8 @@ package struct ShippingSession {
     self.log = log
     self.source = source
     writer = IncrementWriter(after: head, in: repository)
-    let bytes = min(Self.contentBytesMaximum, Int(Double(bytesPerSecond) * (LogShipper.interval / .seconds(1))))
+    let bytes = min(
+      Self.contentBytesMaximum, Int(Double(bytesPerSecond) * (LogShipper.interval / .seconds(1))))
     contentBudget = (min(bytes, IncrementWriter.fileBytes), bytes)
   }
 
@@ -91,34 +98,38 @@ package struct ShippingSession {
     let count = log.changeCount
     skippedContent = nil
     if count == changeCount && hasAllContent && omissions.isEmpty { return }
+    // The moment tells this state from every other history. A full disk must not stop the backup, and the log reports the failure.
+    try? await log.recordMoment()
     let cuts = try await cutWithContent()
     let hasContent = writer.bytes > 0
     for (index, cut) in cuts.enumerated() { try await addRecords(of: cut, at: index) }
     if writer.hasChanges {
-      try await addSecrets()
+      await addSecrets()
       writer.manifest.momentDigest = try await log.momentDigest(in: writer.manifest)
       try await writer.write(isCut: true)
     }
     changeCount = count
     guard hasContent else { return }
     // The records wait for the upload of the content, so a slow location gets less content in each round.
-    let bytes = time.monotonic.since(began) > LogShipper.interval ? contentBudget.bytes / 2 : contentBudget.bytes * 2
+    let bytes =
+      time.monotonic.since(began) > LogShipper.interval ? contentBudget.bytes / 2 : contentBudget.bytes * 2
     contentBudget.bytes = min(max(bytes, Self.readBytes), contentBudget.maximum)
   }
 
   /// Takes a cut, and reads its content before anything can remove that content.
   private mutating func cutWithContent() async throws -> [PartitionCut] {
+    try await log.awaitAcknowledged()
     let removals = source.removals
     await removals?.lock()
     defer { removals?.unlock() }
-    let cuts = try await log.cut()
+    let cuts = log.currentCut
     let shipped = Dictionary(writer.manifest.partitions.map { ($0.key, $0) }) { first, _ in first }
     let contentEnds = exchange(&writer.manifest.contentEnds, with: [:])
     // Taken after the cut, so that the cut has nothing from after its time.
     writer.manifest.time = time.wall.milliseconds
     writer.manifest.omissions = []
     try writer.manifest.describe(log, cuts)
-    try await source.describe(&writer.manifest)
+    source.describe(&writer.manifest)
     writer.manifest.partitions = cuts.map {
       shipped[$0.key] ?? PartitionCut.Extent(topicID: $0.key.topicID, index: $0.key.index, first: 0, end: 0)
     }
@@ -155,12 +166,15 @@ package struct ShippingSession {
         if cut.isDeleted || cut.partition.extent().first.value > extent.end { continue }
         guard error.isDamage else { throw error }
         // One damaged partition must not keep all others from being shipped.
-        return writer.manifest.omit("\(cut.partition.id) cannot be read from offset \(extent.end) on: \(error)")
+        return writer.manifest.omit(
+          "\(cut.partition.id) cannot be read from offset \(extent.end) on: \(error)")
       }
       guard let read else { return }
       let first = try RecordBatchHeader(parsing: read.bytes.readable).baseOffset
       // A repair may have accepted this gap, and a restored log must know.
-      if first > extent.end { extent.gaps = try await writer.repository.pool.blocking { try cut.extent().gaps } }
+      if first > extent.end {
+        extent.gaps = try await writer.repository.pool.blocking { try cut.extent().gaps }
+      }
       writer.add(extent.segment(at: min(first, extent.end)), version: "\(read.next)", content: read.bytes)
       extent.end = read.next.value
       if writer.bytes >= IncrementWriter.fileBytes + contentBudget.bytes { try await writeWithoutCut() }
@@ -182,14 +196,18 @@ package struct ShippingSession {
     while hasRoom(until: deadline) {
       if !page.content.isEmpty {
         page.content = try await add(page.content, until: deadline)
-        continue
+        if page.content.isEmpty { continue } else { break }
       }
       guard page.next < cut.end, cut.partition.damage == nil else { break }
       if case let first = cut.partition.extent().first.value, first > page.next {
-        skippedContent = "the history of \(cut.partition.id.topic) has been trimmed before its content was shipped"
+        skippedContent =
+          "the history of \(cut.partition.id.topic) has been trimmed before its content was shipped"
         page.next = first
       }
-      guard let (content, next) = try await source.content(in: page.next..<max(page.next, cut.end), of: cut.partition)
+      // Tables that fail report their failure themselves, and must not hold up the records.
+      guard
+        let (content, next) = try? await source.content(
+          in: page.next..<max(page.next, cut.end), of: cut.partition)
       else { break }
       page = (content[...], next)
     }
@@ -202,8 +220,9 @@ package struct ShippingSession {
       && time.monotonic < deadline
   }
 
-  /// Returns the content for which the round has no room.
-  private mutating func add(_ content: ArraySlice<NamedContent>, until deadline: MonotonicInstant) async throws
+  /// Returns the content that has to wait for the next round.
+  private mutating func add(_ content: ArraySlice<NamedContent>, until deadline: MonotonicInstant)
+    async throws
     -> ArraySlice<NamedContent>
   {
     var room = contentBudget.bytes - writer.bytes
@@ -213,13 +232,21 @@ package struct ShippingSession {
     }
     var rest = content
     try await forEach(Array(fitting), ahead: 8) { item in
-      guard item.bytes <= Self.itemBytesMaximum else { throw FormatError("it is too large for an increment") }
-      return try await item.read()
+      item.bytes <= Self.itemBytesMaximum ? try await item.read() : nil
     } take: { item, outcome in
       switch outcome {
-      case .success(let bytes?): writer.add(item.key, version: item.version, content: bytes)
-      case .success(nil): break
-      case .failure(let error): skippedContent = "the \(item.key) has not been shipped: \(error)"
+      case .success(let bytes?):
+        failingSince = nil
+        writer.add(item.key, version: item.version, content: bytes)
+      case .success(nil):
+        if item.bytes > Self.itemBytesMaximum {
+          skippedContent = "the \(item.key) is too large for an increment"
+        }
+      case .failure(let error):
+        let since = failingSince ?? time.monotonic
+        failingSince = since
+        if time.monotonic.since(since) < Self.contentPatience { return false }
+        skippedContent = "the \(item.key) cannot be read: \(error)"
       }
       rest.removeFirst()
       return hasRoom(until: deadline)
@@ -227,9 +254,11 @@ package struct ShippingSession {
     return rest
   }
 
-  private mutating func addSecrets() async throws {
-    guard let changed = try await source.secrets(unless: secrets) else { return }
-    for (name, content) in changed { writer.add(BackupEntry.Key(.secret, name), version: "", content: content) }
+  private mutating func addSecrets() async {
+    guard let changed = await source.secrets(unless: secrets) else { return }
+    for (name, content) in changed {
+      writer.add(BackupEntry.Key(.secret, name), version: "", content: content)
+    }
     secrets = changed
   }
 }

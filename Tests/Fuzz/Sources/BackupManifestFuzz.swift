@@ -15,7 +15,9 @@ let backupManifestFuzz = FuzzTarget(name: "backup-manifest") { bytes in
   law((try? Manifest(parsing: manifest.encoded())) == manifest, "the manifest was written otherwise")
   law(BackupID("\(manifest.id)") == manifest.id, "the name of the backup was written otherwise")
   var chain = BackupChain(Manifest(id: BackupID(milliseconds: 0), source: .node))
-  if chain.add(manifest) { law(chain.manifest.partitions.allSatisfy { $0.first <= $0.end }, "a partition ends before it begins") }
+  if chain.add(manifest) {
+    law(chain.manifest.partitions.allSatisfy { $0.first <= $0.end }, "a partition ends before it begins")
+  }
   law(
     manifest.entries.allSatisfy { !$0.key.name.split(separator: "/").contains("..") },
     "a name leads out of its directory")

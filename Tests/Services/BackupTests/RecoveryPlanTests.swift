@@ -57,7 +57,9 @@ import Testing
     case .restore(let keepsDisks):
       #expect(goal != .newest || !remains.isOnKafka)
       #expect(remains.hasBackup && !remains.isRunning)
-      #expect(goal != .newest || ([.lost, .outdated].contains(remains.log) && (keepsDisks || remains.disks == .empty)))
+      #expect(
+        goal != .newest
+          || ([.lost, .outdated].contains(remains.log) && (keepsDisks || remains.disks == .empty)))
       #expect(remains.runningPeer == nil || (goal != .newest && !remains.isMember))
     case .continueAlone: #expect(remains.log == .current && remains.runningPeer == nil && !remains.isRunning)
     case .complete: #expect(goal == .newest && (remains.log == .current || !remains.hasBackup))

@@ -11,7 +11,8 @@ private let day = 24 * hour
     var times: [Int64] = []
     for now in stride(from: 0, through: 200 * day, by: Int(6 * hour)) {
       times.append(now)
-      let (kept, base) = BackupRetention.history(since: now - 7 * day, now: now, older: nil).choose(among: times)
+      let (kept, base) = BackupRetention.history(since: now - 7 * day, now: now, older: nil).choose(
+        among: times)
       #expect(times[base] == max(0, now - 7 * day))
       times = kept.sorted().map { times[$0] }
     }
@@ -42,7 +43,9 @@ private let day = 24 * hour
         counts.append(site.store.takeCounts().filter { $0.key != "delete" })
         #expect(removed.count == 1)
         #expect(try await site.repository.verify(site.repository.backups()).problems == [])
-        for moment in moments.dropFirst() { #expect(try await site.restored(asOf: moment.time) == moment.contents) }
+        for moment in moments.dropFirst() {
+          #expect(try await site.restored(asOf: moment.time) == moment.contents)
+        }
         _ = try await site.repository.prune(.newest(1))
         #expect(try await site.repository.verifyIncrements(requiredFrom: 0).bytes == 0)
         #expect(try await site.restored() == site.contents)

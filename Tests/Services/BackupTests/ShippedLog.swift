@@ -12,7 +12,9 @@ final class CountingStore: BackupStore {
   private let store: DirectoryStore
   private let counts = LockedValue<[String: Int]>([:])
 
-  init(_ files: any FileSystem, pool: BlockingPool) { store = DirectoryStore("/backups", files: files, pool: pool) }
+  init(_ files: any FileSystem, pool: BlockingPool) {
+    store = DirectoryStore("/backups", files: files, pool: pool)
+  }
 
   var location: String { store.location }
 
@@ -66,9 +68,9 @@ final class Photos: ShippingSource {
     return (content, offsets.upperBound)
   }
 
-  func describe(_ manifest: inout Manifest) async throws {}
+  func describe(_ manifest: inout Manifest) {}
 
-  func secrets(unless known: [String: ByteBuffer]?) async throws -> [String: ByteBuffer]? { nil }
+  func secrets(unless known: [String: ByteBuffer]?) async -> [String: ByteBuffer]? { nil }
 }
 
 /// A log and its backup, each on a simulated disk.
@@ -148,7 +150,6 @@ struct ShippedLog {
   /// Ships a round, and returns a time that is after that round and before all later changes.
   @discardableResult
   func ship(_ session: inout ShippingSession) async throws -> Int64 {
-    try await log.recordMoment()
     try await session.runRound()
     let ended = SystemTime().wall.milliseconds
     try await waitUntil { SystemTime().wall.milliseconds > ended + 1 }

@@ -24,7 +24,8 @@ private func increment(_ number: Int) -> FilePath {
       try await site.makePoint()
       var session = try await site.connect()
       func change(_ step: Int) async throws {
-        guard let topic = topics.randomElement(using: &random), Int.random(in: 0..<8, using: &random) > 0 else {
+        guard let topic = topics.randomElement(using: &random), Int.random(in: 0..<8, using: &random) > 0
+        else {
           topics.append("topic-\(step)-\(UInt32.random(in: 0 ... .max, using: &random))")
           return try await site.create(topics[topics.count - 1], partitions: 2)
         }
@@ -82,7 +83,9 @@ private func increment(_ number: Int) -> FilePath {
     }
   }
 
-  @Test("A backlog takes several files, of which none is restored without the last") func backlog() async throws {
+  @Test("A backlog takes several files, of which none is restored without the last") func backlog()
+    async throws
+  {
     let backup = SimulatedFileSystem()
     try await ShippedLog.with(backup: backup) { site in
       try await site.create("jobs", partitions: 2)
@@ -174,7 +177,9 @@ private func increment(_ number: Int) -> FilePath {
     }
   }
 
-  @Test("An earlier point and its increments take the place of a damaged point") func damagedPoint() async throws {
+  @Test("An earlier point and its increments take the place of a damaged point") func damagedPoint()
+    async throws
+  {
     let backup = SimulatedFileSystem()
     try await ShippedLog.with(backup: backup) { site in
       try await site.create("jobs")
@@ -211,7 +216,8 @@ private func increment(_ number: Int) -> FilePath {
       } while !session.hasAllContent
       #expect(counts.count >= 4 && counts.last == 7)
       for entry in try await RestoreSource(from: site.repository).last.entries(of: .blob) {
-        #expect(try await site.repository.content(of: entry) == ByteBuffer(cycling: entry.key.name, count: 600_000))
+        #expect(
+          try await site.repository.content(of: entry) == ByteBuffer(cycling: entry.key.name, count: 600_000))
       }
     }
   }
@@ -245,7 +251,8 @@ private func increment(_ number: Int) -> FilePath {
       try await site.append("late", to: topic)
     }
     try await ShippedLog.with(snapshot, backup: backup) { site in
-      #expect(try await site.continuity() == .isSetBack(evidence: "1 record of \(topic)"))
+      let found = try await site.continuity()
+      #expect(found == .isSetBack(evidence: "1 record of \(topic)"))
     }
   }
 
@@ -264,9 +271,13 @@ private func increment(_ number: Int) -> FilePath {
     }
   }
 
-  @Test("A recovery lets a log depart from its backup, or continue it if nothing was given up", arguments: [true, false])
+  @Test(
+    "A recovery lets a log depart from its backup, or continue it if nothing was given up",
+    arguments: [true, false])
   func recovery(hasLost: Bool) async throws {
-    let (snapshot, backup) = try await snapshotAndBackup { if hasLost { try await $0.append("late", to: "jobs") } }
+    let (snapshot, backup) = try await snapshotAndBackup {
+      if hasLost { try await $0.append("late", to: "jobs") }
+    }
     try TopicTimelineMarks(in: "/log", files: snapshot).place()
     try await ShippedLog.with(snapshot, backup: backup) { site in
       try await site.append("instead", to: "jobs")
@@ -294,7 +305,8 @@ private func increment(_ number: Int) -> FilePath {
 
 @Suite struct HealingFromBackupTests {
   /// A closed log with a record in a point, one in an increment, one in its active segment, and a last record that no backup has.
-  private func logAndBackup() async throws -> (SimulatedFileSystem, SimulatedFileSystem, ShippedLog.Contents) {
+  private func logAndBackup() async throws -> (SimulatedFileSystem, SimulatedFileSystem, ShippedLog.Contents)
+  {
     let disk = SimulatedFileSystem()
     let backup = SimulatedFileSystem()
     var contents = ShippedLog.Contents()
@@ -315,13 +327,15 @@ private func increment(_ number: Int) -> FilePath {
   }
 
   private func readAll(_ site: ShippedLog) async throws {
-    var reader = try await site.log.partition(PartitionID(try TopicName("jobs"), 0)).subscribe(from: .beginning)
+    var reader = try await site.log.partition(PartitionID(try TopicName("jobs"), 0)).subscribe(
+      from: .beginning)
     while try await reader.nextIfAny() != nil {}
   }
 
   @Test(
     "A single node repairs a damaged segment, and keeps the newer records",
-    arguments: ["in a point", "in an increment", "still active", "later-topic", "a lost segment"], [true, false])
+    arguments: ["in a point", "in an increment", "still active", "later-topic", "a lost segment"],
+    [true, false])
   func heals(text: String, hasCrashed: Bool) async throws {
     let (disk, backup, contents) = try await logAndBackup()
     if text == "a lost segment" {
@@ -329,7 +343,9 @@ private func increment(_ number: Int) -> FilePath {
     } else {
       try disk.flip(text, in: text == "later-topic" ? "/log/__varve-0" : "/log/jobs-0")
     }
-    if hasCrashed { for name in ["jobs-0", "__varve-0"] { try disk.remove(FilePath("/log/\(name)/clean-shutdown")) } }
+    if hasCrashed {
+      for name in ["jobs-0", "__varve-0"] { try disk.remove(FilePath("/log/\(name)/clean-shutdown")) }
+    }
     try await ShippedLog.with(disk, backup: backup, heals: true) { site in
       await site.log.heal()
       try await readAll(site)
@@ -338,7 +354,8 @@ private func increment(_ number: Int) -> FilePath {
       #expect(site.log.partitions.allSatisfy { $0.damage == nil })
     }
     try await ShippedLog.with(disk.afterCrash(.nothing)) { site in
-      #expect(try site.contents["jobs-0"] == (contents["jobs-0"] ?? []) + ["4 afterwards"])
+      let found = try site.contents["jobs-0"]
+      #expect(found == (contents["jobs-0"] ?? []) + ["4 afterwards"])
     }
   }
 
@@ -351,7 +368,8 @@ private func increment(_ number: Int) -> FilePath {
       try await site.append("other", to: "later-topic")
       try await site.ship(&session)
       #expect(session.omissions.count == 1)
-      #expect(site.log.partitions.compactMap(\.damage).map(\.description).joined().contains("the offsets 3 to 3"))
+      #expect(
+        site.log.partitions.compactMap(\.damage).map(\.description).joined().contains("the offsets 3 to 3"))
       await #expect(throws: CommandFailure.self) { _ = try await site.restored() }
       #expect(try await site.restored(acceptsLoss: true)["later-topic-0"] == ["0 other"])
     }

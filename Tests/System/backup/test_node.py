@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, read, write
+from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, TRY_LATER, read, write
 from ..files.test_stalls import hanging
 from ..harness import VARVE, Node, Process, free_port, run, wait
 from ..harness.clock import Clock
@@ -149,8 +149,7 @@ def test_the_backup_after_a_kill_takes_over_what_was_written(folder):
     node.store("/video", content)
     begin(node, place, "--rate=2MiB")
     wait("a pack", lambda: list(place.glob("packs/*_0")))
-    begin(node, place)
-    wait("the second backup", lambda: "waiting for the backup that is running" in node.run("jobs", "list", "--json").stdout)
+    assert "is running already" in backup(node, "create", place, code=TRY_LATER).stderr
     node.kill()
     assert "has no backup" in backup(node, "list", place, code=BAD_DATA).stderr
     assert create(node, place, "--keep=1")["copied_bytes"] < 45 << 20

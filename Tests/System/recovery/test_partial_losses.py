@@ -22,6 +22,7 @@ from ..harness.seaweedfs import WEED, Master, S3Gateway, VolumeServer
 from ..tables.http_client import send
 
 LAG = 'varve_backup_lag_seconds{kind="records"}'
+NOT_STARTED, FAILED = 69, 70
 BANK = """-- @from bank guarded
 create table accounts (id text primary key, cents integer not null check (cents >= 0));
 -- @on * (cents integer)
@@ -113,22 +114,23 @@ class Site:
 
 
 def machine_vanishes_under_load(site):
-    def work(step):
+    def work():
         # A request fails when the node is killed.
         with contextlib.suppress(AssertionError, OSError):
             while not ended.is_set():
-                step()
+                site.write()
 
     node, ended = site.node, threading.Event()
     with ThreadPoolExecutor() as pool:
-        workers = [pool.submit(work, site.write)]
+        worker = pool.submit(work)
         wait("some load", lambda: len(site.files) >= 5)
         cents, jobs, files = site.cents, list(site.jobs), dict(site.files)
         shipped(node)
         wait("more load", lambda: len(site.files) > len(files) + 2)
-        site.vanish()
+        node.kill()
         ended.set()
-        [worker.result() for worker in workers]
+        worker.result()
+    site.vanish()
     result = recover(node, code=None)
     named = re.findall(r"not restored: (/\d+), whose content", result.stderr)
     assert result.returncode == (DATA_LOST if named else 0) and files.keys().isdisjoint(named), result.stderr
@@ -156,10 +158,9 @@ def snapshot_boots_by_itself(site):
     for folder in [node.data, *node.folder.glob("d[0-9]")]:
         shutil.rmtree(folder)
         (snapshot / folder.name).rename(folder)
-    assert "varve recover --from-backup" in node.launch().process.finish(BAD_DATA)
-    assert "has been set back" in backup(node, "create", "--full", "--keep=1", code=BAD_DATA).stderr
+    assert "varve recover --from-backup" in node.launch().process.finish(NOT_STARTED)
     assert backup(node, "list").stdout == before
-    recover(node, "--from-backup")
+    recover(node)
     site.resume()
     assert values(node, "orders") == ["first"]
 
@@ -233,7 +234,8 @@ def test_a_node_that_has_run_on_a_snapshot_stops_when_its_backup_returns(folder)
         clock.advance(60)
         node.wait_until("the report", lambda: "s behind the log: " in node.run("status", code=None).stdout)
     clock.advance(60)
-    assert "3 records of jobs" not in (output := node.process.finish(BAD_DATA)) and "has been set back" in output
+    assert "has been set back" in node.process.finish(FAILED)
+    assert "has been set back" in backup(node, "create", "--full", "--keep=1", code=BAD_DATA).stderr
     assert "--without-backup" in recover(node, code=BAD_DATA).stderr
     assert "the last 2 records of jobs" in recover(node, "--from-backup", code=DATA_LOST).stderr
     assert values(node, "jobs") == ["shipped"] * 3
@@ -269,4 +271,8 @@ def test_the_next_leader_continues_the_backup(folder, gateway):
             node.kill()
     restored = files_node(folder / "restored", settings=location.settings)
     recover(restored)
-    assert (values(restored, "jobs")[0], values(restored, "jobs")[-1], restored.retrieve("/video")) == ("first", "second", content)
+    assert (values(restored, "jobs")[0], values(restored, "jobs")[-1], restored.retrieve("/video")) == (
+        "first",
+        "second",
+        content,
+    )

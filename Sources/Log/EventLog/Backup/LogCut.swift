@@ -125,9 +125,19 @@ extension EventLog {
   ///
   /// A power failure could leave the same ends, so transactions and consumers recover from them as they do after a crash.
   public func cut() async throws(LogError) -> [PartitionCut] {
+    try await awaitAcknowledged()
+    return currentCut
+  }
+
+  /// Returns when every record that was acknowledged before the call is durable on this node.
+  public func awaitAcknowledged() async throws(LogError) {
     try await passBarrier()
     try await syncPartitions()
-    return shared.committing.withLock { _ in
+  }
+
+  /// Like `cut`, with the records that are durable now.
+  public var currentCut: [PartitionCut] {
+    shared.committing.withLock { _ in
       partitionsByTopic.flatMap { _, partitions in
         partitions.map { partition in
           // A journal is cut at offset 0, because its entries would continue a restored topic beyond the

@@ -93,12 +93,15 @@ extension EventLog {
   }
 
   /// Records a cut if the log has changed since the last cut.
-  public func recordMoment() async throws(LogError) {
+  ///
+  /// - Parameter pause: the least time after the last cut.
+  public func recordMoment(after pause: Duration = .zero) async throws(LogError) {
     await shared.moments.recording.lock()
     defer { shared.moments.recording.unlock() }
     let commits = shared.committing.withLock { $0.count }
-    if let last = shared.moments.last.withLock({ $0 }), last.commits == commits,
-      last.time <= shared.time.wall.milliseconds
+    if let last = shared.moments.last.withLock({ $0 }),
+      case let age = shared.time.wall.milliseconds - last.time,
+      age >= 0, last.commits == commits || age < pause.boundedMilliseconds
     {
       return
     }
@@ -125,13 +128,16 @@ extension EventLog {
 
   /// The partitions that end before the last recorded cut, as after an older copy of a directory was put back. A loss that has begun a
   /// timeline is known already, and does not count.
-  public func partitionsBehindLastMoment() async throws(LogError) -> [(partition: PartitionID, records: Int)] {
+  public func partitionsBehindLastMoment() async throws(LogError) -> [(partition: PartitionID, records: Int)]
+  {
     if hasTopic(.moments), try topic(.moments).partitions[0].damage != nil { return [] }
     guard let moment = try await withMoments({ $0.latest }) else { return [] }
-    return topics.filter { $0.timeline.beganAt < moment.time && !$0.name.isJournal }.flatMap(\.partitions).compactMap {
-      let records = Int(moment.ends[LogMoment.Key($0.topicID, $0.id.index), default: 0] - $0.extent().end.value)
-      return records > 0 && $0.damage == nil ? ($0.id, records) : nil
-    }
+    return topics.filter { $0.timeline.beganAt < moment.time && !$0.name.isJournal }.flatMap(\.partitions)
+      .compactMap {
+        let records = Int(
+          moment.ends[LogMoment.Key($0.topicID, $0.id.index), default: 0] - $0.extent().end.value)
+        return records > 0 && $0.damage == nil ? ($0.id, records) : nil
+      }
   }
 
   /// Replaces all recorded cuts.

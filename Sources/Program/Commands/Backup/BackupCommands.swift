@@ -163,7 +163,8 @@ struct BackupListCommand: DataCommand {
     if isJSON { return }
     try console.print(table)
     if let head, head.id != head.point {
-      try console.print("the changes after these points reach up to \(BackupID(milliseconds: head.time).time)")
+      try console.print(
+        "the changes after these points reach up to \(BackupID(milliseconds: head.time).time)")
     }
   }
 }

@@ -63,11 +63,12 @@ struct RecoverCommand: DataCommand {
   private var goal: RecoveryPlan.Goal { moment != nil ? .moment : prefersBackup ? .backup : .newest }
 
   func execute(_ console: Console) async throws {
-    let configuration = try options.configuration.load(console).value
-    guard namesBackup || (configuration.backup.location != nil && !ignoresBackup) else {
+    var configuration = try options.configuration.load(console).value
+    if ignoresBackup { configuration.backup = BackupConfiguration() }
+    guard namesBackup || configuration.backup.location != nil else {
       return try await recover(configuration, from: nil, console)
     }
-    try await console.observing { observer in
+    try await console.observing { [configuration] observer in
       try await configuration.backup.withRepository(at: options.location, observer) { repository in
         let source = try await open(repository)
         if volumes.isEmpty { return try await recover(configuration, from: source, console) }
@@ -170,7 +171,8 @@ struct RecoverCommand: DataCommand {
     // An operator who names a moment or a point wants to lose the later records.
     for (topic, count) in survey.laterRecords.sorted(by: { $0.key < $1.key })
     where moment == nil && backup == nil && !(keepsDisks && CopiedTopic(rawValue: topic.text) != nil) {
-      source.lack("the last \(count.counted("record")) of \(topic), which only the log that was set aside has")
+      source.lack(
+        "the last \(count.counted("record")) of \(topic), which only the log that was set aside has")
     }
     try console.print("restored \(source.last.point) up to \(time)")
     var report: RecoveryOperations.Report?

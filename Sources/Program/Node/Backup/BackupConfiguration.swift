@@ -43,8 +43,9 @@ package struct BackupConfiguration: ConfigurationSection {
       "history", \.history, .duration(.seconds(1) ... .seconds(3650 * 86_400)),
       "Age up to which every second can be restored. Default: 7d.")
     section.key(
-      "keep", \.keep, .integer(counts), 
-      "Number of points to keep from before the history, one for each day of a month and then one a month. Default: all.")
+      "keep", \.keep, .integer(counts),
+      "Number of points to keep from before the history, one for each day of a month and then one a month. Default: all."
+    )
     section.key(
       "rate", \.rate, .bytes(rates),
       "Bytes that a backup reads per second. Default: 64 MiB in a running node, and otherwise no limit.")

@@ -132,11 +132,13 @@ package struct LogFeature: NodeFeature {
         scope.logger.warning("recording a moment failed", ["cause": .error(error)])
       }
     }
+    let pause = configuration.backup == nil ? .zero : LogShipper.interval
     scope.monitor {
       await PeriodicJob("log-moments", every: EventLog.momentInterval, time: scope.time).run(
         logger: scope.logger
       ) {
-        if log.acceptsAppends && !scope.isStopping { try await log.recordMoment() }
+        // The shipper of a backup records a cut in each of its rounds.
+        if log.acceptsAppends && !scope.isStopping { try await log.recordMoment(after: pause) }
       }
     }
   }

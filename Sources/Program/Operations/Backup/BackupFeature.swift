@@ -64,7 +64,8 @@ struct BackupFeature: NodeFeature {
       let standard = state.location == nil ? nil : BackupConfiguration.standardInterval
       let interval = node.notLeader == nil ? try inForce.flatMap { try $0.backupInterval ?? standard } : nil
       state.schedule.withLock { $0.setInterval(interval, at: state.now) }
-      guard let inForce, state.isDue(isWanted: shipper?.wantsPoint == true), scope.features.firstOnStandby == nil
+      guard let inForce, state.isDue(isWanted: shipper?.wantsPoint == true),
+        scope.features.firstOnStandby == nil
       else { return }
       var request = BackupOperations.Request()
       request.location = state.location
@@ -135,7 +136,8 @@ final class BackupState: Sendable {
   fileprivate func isRegular(_ target: String) -> Bool { location == nil || location == target }
 
   fileprivate func isDue(isWanted: Bool) -> Bool {
-    !busyLocations.withLock { $0.contains(location) } && schedule.withLock { $0.isDue(at: now, isWanted: isWanted) }
+    !busyLocations.withLock { $0.contains(location) }
+      && schedule.withLock { $0.isDue(at: now, isWanted: isWanted) }
   }
 
   fileprivate func create(
@@ -261,7 +263,9 @@ package enum BackupOperations {
               hint: "repair or delete the items above; until a backup is complete, no old backup is removed")
           }
           do {
-            if let retention = retention(at: time.earliest.milliseconds) { _ = try await repository.prune(retention) }
+            if let retention = retention(at: time.earliest.milliseconds) {
+              _ = try await repository.prune(retention)
+            }
           } catch {
             try Task.checkCancellation()
             throw CommandFailure(

@@ -31,7 +31,8 @@ struct BlobBackup {
 
   init(in features: Features, _ configuration: NodeConfiguration) async throws {
     guard features.isServing && SyncFeature.isEnabled(in: configuration) else {
-      self.init(try await features.running(ProjectionsFeature.self).open(try configuration.sync.domain), in: features)
+      self.init(
+        try await features.running(ProjectionsFeature.self).open(try configuration.sync.domain), in: features)
       store = try await configuration.sync.blobs.open(
         configuration.blobStore, in: features.context, metrics: nil)
       return
@@ -67,7 +68,8 @@ struct BlobBackup {
     let blobs = page.files.map { file in
       let name = BlobName(space: file.space, file: file.id)
       return NamedContent(
-        at: file.offset, BackupEntry.Key(.blob, name.path), version: "\(file.cursor) \(file.size)", bytes: file.size
+        at: file.offset, BackupEntry.Key(.blob, name.path), version: "\(file.cursor) \(file.size)",
+        bytes: file.size
       ) { [pool] in
         switch try await store.content(of: name) {
         case nil: nil

@@ -225,7 +225,9 @@ struct NodeBackup {
       do {
         try await writer.add(stripe.backupKey, version: stripe.backupVersion, content: outcome.get())
       } catch let error as ChunkError {
-        if let path = try await stripes.path(of: stripe) { writer.manifest.omit("\(path) cannot be read: \(error)") }
+        if let path = try await stripes.path(of: stripe) {
+          writer.manifest.omit("\(path) cannot be read: \(error)")
+        }
       }
       return true
     }

@@ -62,7 +62,8 @@ struct SecretsBackup {
     let federation = configuration.sync.federation
     guard federation.keyEncryptionKeyFile == nil else { return nil }
     let file = KEKFile(federation, data: configuration.dataPath)
-    let signer = FederationSigner(of: spaces, time: features.context.time) { [pool = features.context.loops.pool] in
+    let signer = FederationSigner(of: spaces, time: features.context.time) {
+      [pool = features.context.loops.pool] in
       try await pool.perform { try file.load() }
     }
     do { _ = try await signer.primary() } catch { return "\(error)" }

@@ -42,7 +42,8 @@ struct ShippingFeature: NodeFeature {
     let backup = configuration.backup
     let shipper = LogShipper(
       of: log, source: NodeContent(configuration, scope.features, log),
-      bytesPerSecond: backup.rate ?? BackupConfiguration.servingRate, on: scope.context.monitorLoop, logger: scope.logger)
+      bytesPerSecond: backup.rate ?? BackupConfiguration.servingRate, on: scope.context.monitorLoop,
+      logger: scope.logger)
     guard scope.isServing else { return shipper }
     self.shipper.withLock { $0 = shipper }
     let observer = BackupObserver { [logger = scope.logger] in
@@ -116,7 +117,8 @@ private struct NodeContent: ShippingSource {
   var removals: AsyncMutex? { stripes?.removals }
 
   func namesContent(_ topic: TopicName) -> Bool {
-    topic.text == NamespaceDomain.topicText || topic.text == SyncDomain.topicText
+    topic.text == NamespaceDomain.topicText && FilesFeature.isEnabled(in: configuration)
+      || topic.text == SyncDomain.topicText && SyncFeature.isEnabled(in: configuration)
   }
 
   func content(in offsets: Range<Int64>, of partition: Partition) async throws -> (
@@ -135,17 +137,18 @@ private struct NodeContent: ShippingSource {
     return (content, page.next)
   }
 
-  func describe(_ manifest: inout Manifest) async throws {
+  func describe(_ manifest: inout Manifest) {
     manifest.source = configuration.isInCluster ? .cluster : .node
     manifest.nodes = features.clusterStatus?.leadership.roster.nodes.map { "\($0.address)" } ?? []
     if let blobs = BlobBackup(running: features) { manifest.hasBlobs = blobs.hasOwnStore }
   }
 
-  func secrets(unless known: [String: ByteBuffer]?) async throws -> [String: ByteBuffer]? {
-    let secrets = try await SecretsBackup(of: configuration, features)
-    guard secrets.files != known else { return nil }
+  func secrets(unless known: [String: ByteBuffer]?) async -> [String: ByteBuffer]? {
+    // The next point reports a key that is damaged or unreadable, and the records must not wait for that key.
+    guard let secrets = try? await SecretsBackup(of: configuration, features), secrets.files != known else {
+      return nil
+    }
     let spaces = BlobBackup(running: features)?.spaces
-    // The next point reports the problem. A service that has not started cannot check its key, and must not hold up the records.
     return (try? await secrets.problems(for: log, spaces))?.isEmpty == true ? secrets.files : nil
   }
 }

@@ -102,7 +102,9 @@ package struct NodeRestore {
     // The node then refuses to go on in an empty directory, such as the mount point of the missing backups.
     if let location, location == source.repository.location {
       let point = source.last.point
-      try LastBackup(id: point, time: min(point.milliseconds, source.last.time), verified: 0, location: location).store(in: data)
+      try LastBackup(
+        id: point, time: min(point.milliseconds, source.last.time), verified: 0, location: location
+      ).store(in: data)
     }
     try target.finish(alsoUnmarking: Array(disks.values))
   }
@@ -112,7 +114,8 @@ package struct NodeRestore {
     let files = LocalFileSystem()
     let projections = try names.map { try Features.projection(named: $0) }
     var configuration = NodeConfiguration()
-    configuration.data = try files.createTemporaryDirectory(in: .temporaryDirectory, prefix: "varve-backup-").string
+    configuration.data = try files.createTemporaryDirectory(in: .temporaryDirectory, prefix: "varve-backup-")
+      .string
     return try await withCleanup {
       let restore = try NodeRestore(source, into: configuration)
       let topics = try await restore.restoreLog { topic in
@@ -277,7 +280,9 @@ package struct NodeRestore {
 
   /// If the last edits of a file have not reached the backup, the file gets its content of the last cut that has all content. A mix of
   /// two versions would corrupt a database.
-  private func rollBackEditedFiles(_ stripes: StripeBackup, _ backup: StripeRestore, _ log: EventLog) async throws {
+  private func rollBackEditedFiles(_ stripes: StripeBackup, _ backup: StripeRestore, _ log: EventLog)
+    async throws
+  {
     let domain = try NamespaceDomain()
     let earlier = source.manifests[0]
     let topic = try log.topic(domain.topic)
@@ -295,7 +300,8 @@ package struct NodeRestore {
         try await Replay(domain, from: log.events).run(into: tables, to: .offset(LogOffset(end)))
         for file in edited {
           guard let path = try await stripes.rollBack(file, to: tables) else { continue }
-          source.lack("the last edits of \(path), which have not reached the backup; the file has its earlier content")
+          source.lack(
+            "the last edits of \(path), which have not reached the backup; the file has its earlier content")
         }
       } cleanup: {
         try await tables.close()

@@ -93,7 +93,8 @@ package struct RecoveryCompletion {
       "\($0.partition) has lost its last \($0.records.counted("record")), which the node had acknowledged"
     }
     guard let head = source?.last,
-      case .isSetBack(let evidence) = Continuity(of: try await LogOutline(of: log, comparedWith: head), after: head)
+      case .isSetBack(let evidence) = Continuity(
+        of: try await LogOutline(of: log, comparedWith: head), after: head)
     else { return }
     report.lost.append("the backup has \(evidence) that the log lacks; --from-backup restores them")
   }
@@ -139,4 +140,3 @@ package struct RecoveryCompletion {
     }
   }
 }
-

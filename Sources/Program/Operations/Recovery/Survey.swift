@@ -26,6 +26,8 @@ package struct Survey: Sendable {
   private var backup: Manifest? { source?.last }
   private let files = LocalFileSystem()
   private var isLogReadable = true
+  /// The last state that the log shares with the backup, if the node has run on an old copy while it could not reach the backup.
+  private var parting: LogMoment?
 
   package init(of configuration: NodeConfiguration, backup source: RestoreSource?) async throws {
     self.configuration = configuration
@@ -111,27 +113,30 @@ package struct Survey: Sendable {
     let continuity = Continuity(of: log, after: source.last)
     // The last step of the recovery heals or reports damaged cuts.
     let cuts = (try? directory.moments()) ?? MomentTable()
-    var shared = source.last.ends
     if case .isSetBack = continuity {
-      // The node may have run on an old copy while it could not reach the backup.
-      shared = cuts.lastMoment(beforePartingFrom: try await source.recordedCuts().table)?.ends ?? shared
+      parting = cuts.lastMoment(beforePartingFrom: try await source.recordedCuts().table)
     }
+    let shared = parting?.ends ?? source.last.ends
     let later = log.records(after: shared, lastCut: cuts.latest).filter { !Self.isBookkeeping($0.key) }
     let lacking = log.records(onlyIn: source.last).filter { !Self.isBookkeeping($0.key) }
     // After a restore or a repair, the same offsets have other records.
     if continuity != .departs { laterRecords = later }
     // A follower that has stopped first lacks the last cuts of its leader, which is no reason to give up its log.
-    if case .isSetBack = continuity, !remains.isMember || !lacking.isEmpty || shared != source.last.ends {
+    if case .isSetBack = continuity, !remains.isMember || !lacking.isEmpty || parting != nil {
       remains.log = later.isEmpty ? .outdated : .behindBackup
     }
     let only = (log: later.values.reduce(0, &+), backup: lacking.values.reduce(0, &+))
     findings.append(
-      ("", "the log has \(only.log.counted("record")) that the backup lacks, and lacks \(only.backup) that the backup has"))
+      (
+        "",
+        "the log has \(only.log.counted("record")) that the backup lacks, and lacks \(only.backup) that the backup has"
+      ))
   }
 
   /// True for a topic that a node writes for itself whenever it runs.
   private static func isBookkeeping(_ topic: TopicName) -> Bool {
-    [TopicName.moments.text, AuditTopic.text, SharedSettings.topicText, CopiedTopic.cluster.rawValue].contains(topic.text)
+    [TopicName.moments.text, AuditTopic.text, SharedSettings.topicText, CopiedTopic.cluster.rawValue]
+      .contains(topic.text)
   }
 
   // MARK: The disks
@@ -153,6 +158,9 @@ package struct Survey: Sendable {
   private func relation(of found: FoundDisks) -> Remains.Disks {
     if found.isOfCluster { return .ofCluster }
     guard found.hasLogCopy else { return .withoutCopy }
+    if parting != nil && laterRecords.keys.contains(where: { CopiedTopic(rawValue: $0.text) != nil }) {
+      return .unrelated
+    }
     guard let backup, !backup.diskOwner.isEmpty, !found.owner.isEmpty, found.owner != backup.diskOwner else {
       return .continuing
     }

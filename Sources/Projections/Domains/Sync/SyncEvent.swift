@@ -135,7 +135,8 @@ extension SyncEvent {
     let (events, next) = try await page(of: partition, in: offsets)
     var files: [(offset: Int64, space: UUID, id: UUID, cursor: Int64, size: Int)] = []
     for case (let offset, .fileRecorded(let event)) in events {
-      guard let space = UUID(bytes: event.spaceID.readable), let id = UUID(bytes: event.fileID.readable) else { continue }
+      guard let space = UUID(bytes: event.spaceID.readable), let id = UUID(bytes: event.fileID.readable)
+      else { continue }
       files.append((offset, space, id, event.cursor, Int(clamping: event.size)))
     }
     return (files, next)

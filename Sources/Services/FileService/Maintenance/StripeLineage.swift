@@ -57,7 +57,11 @@ package struct StripeLineage: Sendable {
     }
     if event.hasRemovedFrom { file = file.filter { $0.key < event.removedFrom } }
     for index in event.removed {
-      if StripeIndex.isPatch(index) { file[StripeIndex.base(of: index)]?[index] = nil } else { file[index] = nil }
+      if StripeIndex.isPatch(index) {
+        file[StripeIndex.base(of: index)]?[index] = nil
+      } else {
+        file[index] = nil
+      }
     }
     for stripe in written where !stripe.isPatch { file[stripe.index] = [:] }
     for patch in written where patch.isPatch { file[patch.base]?[patch.index] = patch }
