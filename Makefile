@@ -97,7 +97,7 @@ bench-all: ## run the benchmarks of all components, shortened
 bench-erasure: ## measure erasure coding; ARGUMENTS='--dir DISK volume' selects a disk and a part
 	@scripts/bench bench-erasure $(ARGUMENTS)
 
-bench-backup: ## measure a backup and a restore beside cp; ARGUMENTS='--gigabytes 1' shortens it
+bench-backup: ## measure points beside cp, and shipping to S3; ARGUMENTS='points --gigabytes 1' selects a part and shortens it
 	@scripts/bench bench-backup $(ARGUMENTS)
 
 bench-canal: ## measure change data capture beside mysqlbinlog and Debezium

@@ -171,6 +171,7 @@ nav:
           - internals/kafka-log.md
           - internals/partitions.md
           - internals/bounded-history.md
+          - internals/backup.md
           - internals/databases.md
           - internals/postgres-client.md
       - Storage:

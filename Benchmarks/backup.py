@@ -1,4 +1,4 @@
-"""A backup and a restore beside `cp`, and the latency of appends during a backup. `make bench-backup` runs it.
+"""A point and a restore beside `cp`, the latency of appends during a point, and continuous shipping. `make bench-backup` runs it.
 
 Half of the data is in a topic, and half in files that are stored 2+1. `cp` copies as many bytes, from a few large files.
 The backups are encrypted. The records are JSON that can be compressed, and the files are random bytes.
@@ -16,6 +16,7 @@ import time
 
 from confluent_kafka import Producer
 
+import backup_shipping
 from System.files.files_node import FilesNode
 from System.harness import VARVE, Process, free_port, run
 from System.harness.node import BACKUP_ENVIRONMENT
@@ -131,13 +132,18 @@ def main():
     parser.add_argument("--dir", help="the folder for the node")
     parser.add_argument("--target", help="the folder for the backup, such as one on another disk")
     parser.add_argument("--rate", default="32MiB", help="a further pace at which to measure the latency")
+    parser.add_argument("--shipped-seconds", type=int, default=HOUR, help="the history that is shipped before a restore")
+    parser.add_argument("part", nargs="?", choices=["points", "shipping"], help="default: both")
     options = parser.parse_args()
     with (
         tempfile.TemporaryDirectory(dir=options.dir) as folder,
         tempfile.TemporaryDirectory(dir=options.target or folder) as target,
     ):
         try:
-            measure(pathlib.Path(folder), pathlib.Path(target), int(options.gigabytes * 1e9), options.rate)
+            if options.part != "shipping":
+                measure(pathlib.Path(folder), pathlib.Path(target), int(options.gigabytes * 1e9), options.rate)
+            if options.part != "points":
+                backup_shipping.measure(pathlib.Path(folder), options.shipped_seconds)
         finally:
             kill_processes()
 

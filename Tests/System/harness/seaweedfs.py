@@ -85,3 +85,12 @@ class S3Gateway:
             command.append("-s3.config=users.json")
         self.process = Process(command, folder / "filer.log", cwd=folder)
         self.process.wait_until("the S3 gateway to answer", lambda: get(self.port, "/status") is not None, ignoring=OSError)
+
+
+def start_bucket(folder, name):
+    """Starts all servers that an S3 service needs, with one bucket, and returns the gateway. It checks no signatures."""
+    master = Master(folder / "master", "-volumeSizeLimitMB=256")
+    VolumeServer(folder / "volume", [WEED, "volume"], master, "-max=100", "-minFreeSpace=0")
+    gateway = S3Gateway(folder / "gateway", master)
+    run(["curl", "-sSf", "--noproxy", "*", "--retry", "10", "-X", "PUT", f"http://127.0.0.1:{gateway.port}/{name}"])
+    return gateway

@@ -22,7 +22,6 @@ from .tools import from_conda
 pytestmark = pytest.mark.needs("root", "the optimized build")
 
 SECRETS = {"operator": "the-secret-of-the-operator", "cluster": "the-secret-that-all-the-nodes-share"}
-TEMPORARY_FAILURE = 75
 
 
 @pytest.fixture(scope="module")
@@ -91,17 +90,6 @@ def follow(block, engine, folder):
             run(["bash", "-ec", part.replace("sudo ", "")], cwd=folder)
 
 
-def execute(container, command):
-    """Repeats the command while a scheduled backup is running, as the guide says."""
-
-    def attempt():
-        result = container.run(*command, code=None)
-        assert result.returncode in (0, TEMPORARY_FAILURE), result.stdout + result.stderr
-        return result.returncode == 0
-
-    container.process.wait_until(shlex.join(command), attempt, 3 * PATIENCE)
-
-
 class Compose:
     """Starts the services of a copy of the compose files, as Docker would. A volume is a directory in `folder`/volumes."""
 
@@ -140,7 +128,7 @@ class Compose:
             case ["stop"]:
                 self.stop()
             case ["exec", name, *command]:
-                execute(self.containers[name], command)
+                self.containers[name].run(*command)
             case ["run", "--rm", name, *arguments]:
                 self.start(self.project(), name, self.hosts[0], arguments).process.finish()
             case _:
@@ -197,7 +185,6 @@ def test_compose_recovers_from_a_lost_volume_and_from_a_mistake(image, folder, h
 
     before = moment()
     varve("log", "append", "jobs", "a mistake")
-    varve("backup", "create")
     recover("--as-of", before)
     assert varve("log", "cat", "jobs") == records
 
@@ -326,7 +313,7 @@ class Kubernetes:
                 assert tuple(label.split("=")) in self.job["metadata"]["labels"].items()
                 print(self.log)
             case ["kubectl", "exec", pod, "--", *command]:
-                execute(self.pods[int(pod[-1])], command)
+                self.pods[int(pod[-1])].run(*command)
             case ["kubectl", "delete", "pvc", names]:
                 run(["bash", "-c", f"rm -r {names}"], cwd=self.folder / "claims")
             case _:

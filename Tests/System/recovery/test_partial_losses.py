@@ -15,10 +15,10 @@ import pytest
 from ..backup.commands import backup, create, files_node, recover, shipped, values, verify_node
 from ..cluster.files import FilesCluster
 from ..files.files_node import BAD_DATA, DATA_LOST, delete_disk, read, write
-from ..harness import free_port, run, wait
+from ..harness import free_port, wait
 from ..harness.clock import Clock
 from ..harness.moments import moment
-from ..harness.seaweedfs import WEED, Master, S3Gateway, VolumeServer
+from ..harness.seaweedfs import start_bucket
 from ..tables.http_client import send
 
 LAG = 'varve_backup_lag_seconds{kind="records"}'
@@ -63,11 +63,7 @@ class Bucket:
 
 @pytest.fixture(scope="module")
 def gateway(module_folder):
-    master = Master(module_folder / "master", "-volumeSizeLimitMB=64")
-    VolumeServer(module_folder / "volume", [WEED, "volume"], master, "-max=100", "-minFreeSpace=0")
-    gateway = S3Gateway(module_folder / "gateway", master)
-    run(["curl", "-sSf", "--noproxy", "*", "--retry", "10", "-X", "PUT", f"http://127.0.0.1:{gateway.port}/safe"])
-    return gateway
+    return start_bucket(module_folder, "safe")
 
 
 class Site:
