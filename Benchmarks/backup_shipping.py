@@ -54,7 +54,7 @@ class Bank:
 
 
 def end_of(node):
-    return json.loads(node.run("log", "cat", "bank", "--last=1", "--json").stdout)["offset"] + 1
+    return json.loads(node.run("log", "topic", "describe", "bank", "--json").stdout)["partitions"][0]["end_offset"]
 
 
 def measure_cost(folder, port):

@@ -73,6 +73,8 @@ class Site:
         self.location, self.numbers = location, itertools.count()
         settings = {"projections.http.listen": f"127.0.0.1:{free_port()}", "access.anonymous": "manage"}
         settings |= {"access.anonymous_projections": {"*": "sql"}, "topics": {"jobs": {"segment_bytes": 4096}}}
+        # The scrubber begins after this time.
+        settings |= {"event_log.maintenance_interval": "1s"}
         self.node = files_node(folder / "node", settings=settings | location.settings).start()
         self.node.run("projections", "apply", write(folder / "bank.sql", BANK))
         self.cents, self.jobs, self.files = 0, [], {}

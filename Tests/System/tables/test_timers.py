@@ -1,6 +1,7 @@
 """Timers and calls on one node, with each store."""
 
 import contextlib
+import json
 import threading
 
 import pytest
@@ -240,12 +241,12 @@ def test_calls_wait_after_a_restore_and_timers_do_not(folder, targets):
         called, timed = Jobs(node, "called", call("quick")), Jobs(node, "timed", TIMER)
         called.plan("a")
         node.wait_until("the call", lambda: quick.calls)
-        node.run("backup", "create")
+        point = json.loads(node.run("backup", "create", "--json").stdout)["id"]
         released.set()
         called.outcomes(1)
         node.stop()
         node.data.rename(folder / "lost")
-        node.run("recover", "--yes", *node.arguments())
+        node.run("recover", "--yes", "--backup", point, *node.arguments())
 
         node.start()
         called.await_report("varve projections resume called")
