@@ -63,8 +63,9 @@ def measure_cost(folder, port):
     alone, beside = (statistics.median(rates) for rates in zip(*turns, strict=True))
     print(f"guarded writes: {alone:,.0f}/s, and {beside:,.0f}/s with shipping: {beside / alone:.2f} times")
     before, began = get(port, shipping.bucket).count(b"<Key>"), time.monotonic()
-    shipping.rate(10, RATE)
-    print(f"increments: {(get(port, shipping.bucket).count(b'<Key>') - before) / (time.monotonic() - began):.2f}/s")
+    rate = shipping.rate(10, RATE)
+    increments = get(port, shipping.bucket).count(b"<Key>") - before
+    print(f"increments at {rate:,.0f} writes/s: {increments / (time.monotonic() - began):.2f}/s")
     plain.node.stop()
     shipping.node.stop()
 

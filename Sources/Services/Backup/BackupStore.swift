@@ -1,5 +1,6 @@
 package import Core
 package import Disk
+import HTTP
 package import Runtime
 package import S3
 
@@ -17,8 +18,8 @@ package protocol BackupStore: Sendable {
   func write(_ parts: [ByteBuffer], to path: String) async throws
   /// Like `write`, but returns false if the file exists.
   ///
-  /// - Parameter sibling: a folder without which a directory is taken for the empty mount point of the location.
-  func create(_ parts: [ByteBuffer], at path: String, beside sibling: String) async throws -> Bool
+  /// - Parameter predecessor: a file that a directory must have. Otherwise the directory is not mounted, or has been set back.
+  func create(_ parts: [ByteBuffer], at path: String, after predecessor: String) async throws -> Bool
   func remove(_ path: String) async throws
   /// Removes a folder if it is empty.
   func removeFolder(_ path: String) async throws
@@ -90,11 +91,12 @@ package struct DirectoryStore: BackupStore {
     }
   }
 
-  package func create(_ parts: [ByteBuffer], at path: String, beside sibling: String) async throws -> Bool {
+  package func create(_ parts: [ByteBuffer], at path: String, after predecessor: String) async throws -> Bool
+  {
     try await call {
       let target = root / path
       let partial = root / "\(path).\(UUID.random())\(Self.partialSuffix)"
-      _ = try files.status(of: root / sibling)
+      _ = try files.status(of: root / predecessor)
       if try !files.exists(target.parent) { try files.createDirectories(target.parent) }
       try fill(partial, with: parts)
       let isNew = try name(partial, as: target)
@@ -162,6 +164,8 @@ package struct BucketStore: BackupStore {
   private let bucket: Bucket
   /// Empty, or with a slash at its end.
   private let prefix: String
+  /// False once the service has said that it lacks conditional writes.
+  private let hasConditions = LockedValue(true)
   package let location: String
 
   package init(_ bucket: Bucket, folders: [String]) {
@@ -200,10 +204,15 @@ package struct BucketStore: BackupStore {
     _ = try await bucket.put(ByteBuffer(joining: parts), as: prefix + path)
   }
 
-  package func create(_ parts: [ByteBuffer], at path: String, beside sibling: String) async throws -> Bool {
-    do { _ = try await bucket.put(ByteBuffer(joining: parts), as: prefix + path, isNew: true) } catch {
-      guard error.alreadyExists else { throw error }
-      return false
+  package func create(_ parts: [ByteBuffer], at path: String, after predecessor: String) async throws -> Bool
+  {
+    let isConditional = hasConditions.withLock { $0 }
+    do { _ = try await bucket.put(ByteBuffer(joining: parts), as: prefix + path, isNew: isConditional) } catch
+    {
+      if error.alreadyExists { return false }
+      guard isConditional, case .refused(_, let response) = error, response.status == 501 else { throw error }
+      hasConditions.withLock { $0 = false }
+      try await write(parts, to: path)
     }
     return true
   }

@@ -4,39 +4,31 @@ package import EventLog
 
 /// The facts about a log that are compared with its backup.
 package struct LogOutline: Sendable {
-  package struct Topic: Sendable {
+  struct Topic: Sendable {
     let name: TopicName
     let timeline: TopicTimeline
     /// The end of each partition; nil if damage hides the end.
     let ends: [Int64?]
     /// True if a tool has marked the topic of a closed log for a new timeline.
     var isMarked = false
-
-    package init(_ name: TopicName, _ timeline: TopicTimeline, ends: [Int64?]) {
-      self.name = name
-      self.timeline = timeline
-      self.ends = ends
-    }
   }
 
-  package var topics: [UUID: Topic] = [:]
-  package var topicListEnd: Int64 = 0
+  fileprivate var topics: [UUID: Topic] = [:]
+  fileprivate let topicListEnd: Int64
   /// See `Manifest.timeline`.
-  package var restoreEpoch: Int32 = 0
+  fileprivate let restoreEpoch: Int32
   /// The log's own `Manifest.momentDigest` at the end of the backup; 0 if it is unknown.
-  package var momentDigest: UInt64 = 0
-
-  package init() {}
+  fileprivate var momentDigest: UInt64 = 0
 
   /// Describes an open log with all records that were committed before the call.
-  package init(of log: EventLog, comparedWith backup: Manifest) async throws {
+  init(of log: EventLog, comparedWith backup: Manifest) async throws {
     try await log.passBarrier()
     try await log.applyCommitted()
     topicListEnd = log.topicList.extent().end.value
     restoreEpoch = log.restoreEpoch
     for topic in log.topics {
       let ends = topic.partitions.map { $0.openingFailure == nil ? $0.extent().end.value : nil }
-      topics[topic.id] = Topic(topic.name, topic.timeline, ends: ends)
+      topics[topic.id] = Topic(name: topic.name, timeline: topic.timeline, ends: ends)
     }
     momentDigest = try await log.momentDigest(in: backup)
   }
@@ -53,8 +45,8 @@ package struct LogOutline: Sendable {
       let ends = topic.partitions.map { id in
         missing.contains(id) ? 0 : try? log.partition(id, of: topic).extent().end.value
       }
-      topics[topic.id] = Topic(topic.name, timeline, ends: ends)
-      topics[topic.id]?.isMarked = !marks.isDisjoint(with: [topic.name.text, TopicName.metadata.text])
+      let isMarked = !marks.isDisjoint(with: [topic.name.text, TopicName.metadata.text])
+      topics[topic.id] = Topic(name: topic.name, timeline: timeline, ends: ends, isMarked: isMarked)
       guard topic.name == .moments, let end = backup.end(of: LogMoment.Key(topic.id, 0)), end > 0 else {
         continue
       }
@@ -155,6 +147,10 @@ package enum Continuity: Equatable, Sendable {
   private static let setBackReason = "set_back"
 
   static func showsSetBack(_ error: any Error) -> Bool { (error as? CommandFailure)?.reason == setBackReason }
+
+  package init(of log: EventLog, after backup: Manifest) async throws {
+    self.init(of: try await LogOutline(of: log, comparedWith: backup), after: backup)
+  }
 
   /// The error of a node that must not write to its backup; nil if the log continues the backup.
   package func refusal(at location: String) -> CommandFailure? {

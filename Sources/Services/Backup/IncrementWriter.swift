@@ -14,6 +14,8 @@ struct IncrementWriter {
   /// The state in the last file, without its entries.
   private var written: Manifest
   private var number: Int
+  /// The path of the newest file that the backup is known to have.
+  private var predecessor: String
   private var contents: [ByteBuffer] = []
   private(set) var bytes = 0
 
@@ -23,6 +25,15 @@ struct IncrementWriter {
     manifest.omissions = []
     written = manifest
     number = head.nextIncrement
+    let isPoint = manifest.id == manifest.point
+    predecessor =
+      isPoint ? BackupRepository.path(manifest.id) : IncrementFile.path(of: manifest.nextIncrement - 1)
+  }
+
+  /// Notes a new point, after which pruning may remove the last increment.
+  mutating func note(_ point: BackupID) {
+    manifest.point = point
+    predecessor = BackupRepository.path(point)
   }
 
   var hasChanges: Bool {
@@ -38,7 +49,8 @@ struct IncrementWriter {
 
   /// - Parameter isCut: false if the partitions have not yet reached the ends that they had at one instant.
   mutating func write(isCut: Bool) async throws {
-    manifest.id = BackupID(milliseconds: max(manifest.time, written.id.milliseconds + 1))
+    manifest.id = BackupID(
+      milliseconds: max(manifest.time, written.id.milliseconds + 1, manifest.point.milliseconds + 1))
     manifest.isCut = isCut
     manifest.nextIncrement = number + 1
     manifest.copiedBytes = bytes
@@ -46,12 +58,13 @@ struct IncrementWriter {
       try Self.file(of: manifest, contents, number: number, codec)
     }
     let path = IncrementFile.path(of: number)
-    guard try await repository.store.create(parts, at: path, beside: BackupRepository.manifestFolder) else {
+    guard try await repository.store.create(parts, at: path, after: predecessor) else {
       throw CommandFailure(.temporary, "another node has written \(repository.location)/\(path)")
     }
     manifest.entries = []
     written = manifest
     number += 1
+    predecessor = path
     contents = []
     bytes = 0
   }

@@ -101,8 +101,7 @@ package final class LogShipper: Sendable {
 
   /// Throws if the log is behind a backup, since such a log must take no writes.
   package func requireCurrent(_ head: BackupHead, at location: String) async throws {
-    let continuity = Continuity(
-      of: try await LogOutline(of: log, comparedWith: head.manifest), after: head.manifest)
+    let continuity = try await Continuity(of: log, after: head.manifest)
     if case .isSetBack = continuity, let refusal = continuity.refusal(at: location) { throw refusal }
   }
 
@@ -166,8 +165,7 @@ package final class LogShipper: Sendable {
       }
       return nil
     }
-    let continuity = Continuity(
-      of: try await LogOutline(of: log, comparedWith: head.manifest), after: head.manifest)
+    let continuity = try await Continuity(of: log, after: head.manifest)
     if let refusal = continuity.refusal(at: repository.location) {
       if case .isSetBack = continuity { throw refusal }
       fail(refusal, isRefused: true)

@@ -88,7 +88,7 @@ package struct ShippingSession {
 
   /// Notes a new point. Returns false if the point has begun another lineage, which this session does not continue.
   package mutating func note(_ point: Manifest) -> Bool {
-    writer.manifest.point = point.id
+    writer.note(point.id)
     return point.lineage == writer.manifest.lineage
   }
 

@@ -39,8 +39,8 @@ final class CountingStore: BackupStore {
     try await counted("put").write(parts, to: path)
   }
 
-  func create(_ parts: [ByteBuffer], at path: String, beside sibling: String) async throws -> Bool {
-    try await counted("put").create(parts, at: path, beside: sibling)
+  func create(_ parts: [ByteBuffer], at path: String, after predecessor: String) async throws -> Bool {
+    try await counted("put").create(parts, at: path, after: predecessor)
   }
 
   func remove(_ path: String) async throws { try await counted("delete").remove(path) }
@@ -116,7 +116,7 @@ struct ShippedLog {
 
   func continuity() async throws -> Continuity {
     let head = try #require(try await repository.head()).manifest
-    return Continuity(of: try await LogOutline(of: log, comparedWith: head), after: head)
+    return try await Continuity(of: log, after: head)
   }
 
   @discardableResult

@@ -140,6 +140,25 @@ private func increment(_ number: Int) -> FilePath {
     }
   }
 
+  @Test("A location that has lost its last increments gets their records again") func locationSetBack()
+    async throws
+  {
+    let backup = SimulatedFileSystem()
+    try await ShippedLog.with(backup: backup) { site in
+      try await site.create("jobs")
+      try await site.makePoint()
+      var session = try await site.connect()
+      try await site.append("first", to: "jobs")
+      try await site.ship(&session)
+      try backup.remove(increment(0))
+      try await site.append("second", to: "jobs")
+      await #expect(throws: FileError.self) { try await site.ship(&session) }
+      session = try await site.connect()
+      try await site.ship(&session)
+      #expect(try await site.restored() == site.contents)
+    }
+  }
+
   @Test("Of two leaders that continue the same backup, the second fails") func twoWriters() async throws {
     try await ShippedLog.with { site in
       try await site.create("jobs")

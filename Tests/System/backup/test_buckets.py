@@ -12,6 +12,7 @@ import pytest
 from ..harness import Node
 from ..harness.certificates import self_sign
 from ..harness.s3 import S3
+from .commands import recover, shipped, values
 
 ROLES = "/latest/meta-data/iam/security-credentials/"
 
@@ -31,6 +32,8 @@ class Front(BaseHTTPRequestHandler):
             # The first key has expired when the second request needs it.
             key = {"AccessKeyId": "id", "SecretAccessKey": "secret", "Token": f"token-{server.issued}"}
             return 200, json.dumps(key | {"Expiration": f"{2000 if server.issued == 1 else 2200}-01-01T00:00:00Z"}).encode()
+        if self.path.startswith("/safe/plain/") and self.headers["If-None-Match"]:
+            return 501, b"<Error><Code>NotImplemented</Code></Error>"
         if self.path.startswith("/safe"):
             server.tokens.append(self.headers["x-amz-security-token"])
         moto = http.client.HTTPConnection("127.0.0.1", server.s3.port)
@@ -109,3 +112,15 @@ def test_a_bucket_is_reached_through_a_proxy(front, back_up, folder):
     # Linux takes this address for the own machine.
     direct = back_up(env | {"no_proxy": "example.com, 0.0.0.0/8"}, "https://0.0.0.0:1", code=None).stderr
     assert "0.0.0.0:1 cannot be reached" in direct
+
+
+def test_a_service_without_conditional_writes_takes_increments(front, folder):
+    settings = {"backup.location": "s3://safe/plain", "backup.endpoint": front.url, "topics": {"jobs": {}}}
+    settings |= {"backup.access_key": "id", "backup.secret_key": "secret"}
+    node, restored, front.tokens = Node(folder / "node", settings), Node(folder / "restored", settings), []
+    node.start().wait_for_lines("backup complete")
+    node.run("log", "append", "jobs", "first")
+    shipped(node)
+    node.kill()
+    recover(restored)
+    assert values(restored, "jobs") == ["first"]

@@ -53,7 +53,7 @@ struct NodeBackup {
   /// - Parameter mayDepart: true at an operator's command. A restored copy must not displace the backups of its original by itself.
   func lineage(in repository: BackupRepository, mayDepart: Bool) async throws -> BackupID? {
     guard let head = try await repository.head()?.manifest else { return nil }
-    let continuity = Continuity(of: try await LogOutline(of: log, comparedWith: head), after: head)
+    let continuity = try await Continuity(of: log, after: head)
     if continuity == .departs && mayDepart { return nil }
     if let refusal = continuity.refusal(at: repository.location) { throw refusal }
     return head.lineage

@@ -93,8 +93,7 @@ package struct RecoveryCompletion {
       "\($0.partition) has lost its last \($0.records.counted("record")), which the node had acknowledged"
     }
     guard let head = source?.last,
-      case .isSetBack(let evidence) = Continuity(
-        of: try await LogOutline(of: log, comparedWith: head), after: head)
+      case .isSetBack(let evidence) = try await Continuity(of: log, after: head)
     else { return }
     report.lost.append("the backup has \(evidence) that the log lacks; --from-backup restores them")
   }
