@@ -45,6 +45,8 @@ package struct LastBackup: Equatable, Sendable {
 /// The rules for when a node makes a backup, and for when its backups need an operator. Times are milliseconds since 1970.
 package struct BackupSchedule: Sendable {
   private static let retryInterval: Int64 = 300_000
+  /// The least time between a point and a next point that is wanted early.
+  private static let wantedInterval: Int64 = 10_000
   private static let clockTolerance: Int64 = 60_000
   /// With a very short interval, one slow backup is no reason for an alert.
   private static let grace: Int64 = 30_000
@@ -78,12 +80,12 @@ package struct BackupSchedule: Sendable {
     last.flatMap { $0.time <= now + Self.clockTolerance ? $0.time : nil }
   }
 
-  /// - Parameter isWanted: true if the increments lack something that only a new backup can supply.
+  /// - Parameter isWanted: true if the shipper asks for a point.
   package func isDue(at now: Int64, isWanted: Bool = false) -> Bool {
     guard let duty else { return false }
-    let pause = min(duty.interval, Self.retryInterval)
-    if let failure, abs(now - failure.time) < pause { return false }
-    return lastTime(at: now).map { abs(now - $0) >= (isWanted ? pause : duty.interval) } ?? true
+    if let failure, abs(now - failure.time) < min(duty.interval, Self.retryInterval) { return false }
+    let interval = isWanted ? min(duty.interval, Self.wantedInterval) : duty.interval
+    return lastTime(at: now).map { abs(now - $0) >= interval } ?? true
   }
 
   package func problem(at now: Int64) -> String? {

@@ -288,6 +288,7 @@ package final class BackupWriter {
   private func finish() async throws -> Manifest {
     try await endPack()
     try await awaitUploads(leaving: 0)
+    manifest.planSpan()
     let path = BackupRepository.path(manifest.id)
     let bytes = try await repository.pool.blocking { [manifest, repository] in
       try repository.codec.seal(manifest, for: path)

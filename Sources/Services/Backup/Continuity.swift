@@ -17,8 +17,11 @@ package struct LogOutline: Sendable {
   fileprivate let topicListEnd: Int64
   /// See `Manifest.timeline`.
   fileprivate let restoreEpoch: Int32
-  /// The log's own `Manifest.momentDigest` at the end of the backup; 0 if it is unknown.
-  fileprivate var momentDigest: UInt64 = 0
+  /// The partitions that have another record where the backup ends.
+  fileprivate var diverged: Set<LogMoment.Key> = []
+
+  /// True if the log and the backup have different records at some offsets, whose number is not known.
+  package var hasDiverged: Bool { !diverged.isEmpty }
 
   /// Describes an open log with all records that were committed before the call.
   init(of log: EventLog, comparedWith backup: Manifest) async throws {
@@ -30,7 +33,11 @@ package struct LogOutline: Sendable {
       let ends = topic.partitions.map { $0.openingFailure == nil ? $0.extent().end.value : nil }
       topics[topic.id] = Topic(name: topic.name, timeline: topic.timeline, ends: ends)
     }
-    momentDigest = try await log.momentDigest(in: backup)
+    // The nodes of a cluster compare their partitions with each other, and a failover must not wait for a read of each partition.
+    let compared = backup.partitions.filter {
+      log.replica == nil || backup.topicNames[$0.topicID] == .moments
+    }
+    for (key, digest) in try await log.lastDigests(of: compared) { compare(digest, of: key, with: backup) }
   }
 
   /// Describes a closed log. It blocks.
@@ -38,6 +45,8 @@ package struct LogOutline: Sendable {
     let marks = try TopicTimelineMarks(in: log.path, files: log.files).topics()
     let timelines = try log.timelines()
     topicListEnd = try log.partition(PartitionID(.metadata, 0)).extent().end.value
+    restoreEpoch = backup.timeline
+    let backupEnds = backup.ends
     for topic in try log.topics() {
       guard let timeline = timelines[topic.name] else { continue }
       let missing = try log.missingPartitions(of: topic.name)
@@ -47,15 +56,18 @@ package struct LogOutline: Sendable {
       }
       let isMarked = !marks.isDisjoint(with: [topic.name.text, TopicName.metadata.text])
       topics[topic.id] = Topic(name: topic.name, timeline: timeline, ends: ends, isMarked: isMarked)
-      guard topic.name == .moments, let end = backup.end(of: LogMoment.Key(topic.id, 0)), end > 0 else {
-        continue
+      for id in topic.partitions {
+        let key = LogMoment.Key(topic.id, id.index)
+        guard backup.lastDigests[key] != nil, let end = backupEnds[key] else { continue }
+        // The record may have been deleted or damaged since, and then shows nothing.
+        var reader = try? log.partition(id, of: topic).reader(from: .offset(LogOffset(end - 1)))
+        if let digest = try? reader?.next()?.digest(at: end - 1) { compare(digest, of: key, with: backup) }
       }
-      // The record may have been deleted or damaged since, and then shows nothing.
-      var reader = try? log.partition(topic.partitions[0], of: topic).reader(
-        from: .offset(LogOffset(end - 1)))
-      if let batch = try? reader?.next() { momentDigest = try batch.digest(at: end - 1) }
     }
-    restoreEpoch = backup.timeline
+  }
+
+  private mutating func compare(_ digest: UInt64, of key: LogMoment.Key, with backup: Manifest) {
+    if backup.lastDigests[key, default: digest] != digest { diverged.insert(key) }
   }
 
   /// The numbers of records that the log has after some ends, or had at its last cut, by topic.
@@ -66,7 +78,7 @@ package struct LogOutline: Sendable {
       for (index, end) in topic.ends.enumerated() {
         let key = LogMoment.Key(id, index)
         let count = Int(max(end ?? 0, isCutCurrent ? lastCut?.ends[key] ?? 0 : 0) - ends[key, default: 0])
-        if count > 0 { counts[topic.name, default: 0] &+= count }
+        if count > 0 || diverged.contains(key) { counts[topic.name, default: 0] &+= max(1, count) }
       }
     }
     return counts
@@ -82,6 +94,7 @@ package struct LogOutline: Sendable {
       let ends = topics[extent.topicID]?.ends ?? []
       let end = ends.indices.contains(extent.index) ? ends[extent.index] : mayHaveDeleted ? nil : extent.first
       if let end, end < extent.end { counts[name, default: 0] &+= Int(extent.end - end) }
+      if diverged.contains(extent.key) { counts[name, default: 0] &+= 1 }
     }
     return counts
   }
@@ -120,11 +133,8 @@ package enum Continuity: Equatable, Sendable {
         || timeline.id != origin && timeline.beganAt > backup.time
       let end = topic.ends.indices.contains(extent.index) ? topic.ends[extent.index] ?? .max : .max
       let isShort = min(end, timeline.resumption(of: extent.end, in: extent.index, from: origin)) < extent.end
-      let hasOtherMoment =
-        topic.name == .moments && log.momentDigest != 0
-        && ![0, log.momentDigest].contains(backup.momentDigest)
       if isForked { hasForked = true }
-      guard isShort || hasOtherMoment else { continue }
+      guard isShort || log.diverged.contains(extent.key) else { continue }
       if isForked { departs = true } else { behind.insert(topic.name) }
     }
     if log.topicListEnd < backup.topicListEnd {
@@ -138,7 +148,7 @@ package enum Continuity: Equatable, Sendable {
     let worst = lacking.max { ($0.value, $1.key) < ($1.value, $0.key) }
     self = .isSetBack(
       evidence: worst.map {
-        "\($0.value.counted("record")) of \($0.key)"
+        (log.hasDiverged ? "at least " : "") + "\($0.value.counted("record")) of \($0.key)"
           + (lacking.count > 1 ? ", and records of other topics," : "")
       }
         ?? "changes")
@@ -182,20 +192,37 @@ extension EventLog {
   /// The epoch of the last restore that the log has been through, or 0.
   package var restoreEpoch: Int32 { unsortedTopics.map(\.restoreEpoch).max() ?? 0 }
 
-  /// Returns `Manifest.momentDigest` for the ends of a manifest.
-  package func momentDigest(in manifest: Manifest) async throws -> UInt64 {
-    guard hasTopic(.moments), case let topic = try topic(.moments),
-      let end = manifest.end(of: LogMoment.Key(topic.id, 0)), topic.partitions[0].damage == nil,
-      case let extent = topic.partitions[0].extent(), extent.first.value < end, end <= extent.end.value
-    else { return 0 }
-    var reader = try topic.partitions[0].subscription(from: LogOffset(end - 1))
+  /// Returns `Manifest.lastDigests` for the ends of some partitions.
+  package func lastDigests(of extents: [PartitionCut.Extent]) async throws -> [LogMoment.Key: UInt64] {
+    var digests: [LogMoment.Key: UInt64] = [:]
+    try await forEach(extents, ahead: 8) { [self] extent -> UInt64? in
+      guard let partitions = topic(id: extent.topicID)?.partitions, partitions.indices.contains(extent.index)
+      else { return nil }
+      return try await partitions[extent.index].digest(at: extent.end - 1)
+    } take: { extent, outcome in
+      digests[extent.key] = try outcome.get()
+      return true
+    }
+    return digests
+  }
+}
+
+extension Partition {
+  /// Returns nil if this node has no readable record at an offset.
+  fileprivate func digest(at offset: Int64) async throws -> UInt64? {
+    var isStored: Bool {
+      damage == nil && (extent().first.value..<extent().end.value).contains(offset)
+        && !remoteOffsets.contains(offset)
+    }
+    guard isStored else { return nil }
     do throws(LogError) {
-      guard let batch = try await reader.nextIfAny() else { return 0 }
-      return (try? batch.digest(at: end - 1)) ?? 0
+      var reader = try subscription(from: LogOffset(offset))
+      return try await reader.nextIfAny()?.digest(at: offset)
     } catch {
       // The damage is reported, and must not stop the backup of all other topics.
-      guard error.isDamage else { throw error }
-      return 0
+      if error.isDamage || !isStored { return nil }
+      if case .unknownTopic = error { return nil }
+      throw error
     }
   }
 }
@@ -205,7 +232,23 @@ extension Manifest {
 }
 
 extension RecordBatch {
-  fileprivate func digest(at offset: Int64) throws -> UInt64 {
-    try records().first { $0.offset == offset }?.record.value.map(Piece.digest) ?? 0
+  /// Returns nil if the batch has no record of a producer at an offset. Compaction and erasure remove records, but change none.
+  fileprivate func digest(at offset: Int64) -> UInt64? {
+    guard !header.attributes.isControl,
+      let record = try? records().last(where: { $0.offset == offset })?.record
+    else { return nil }
+    return Piece.digest(of: record.key ?? ByteBuffer()) &* 31
+      &+ Piece.digest(of: record.value ?? ByteBuffer())
+  }
+}
+
+extension ByteBuffer {
+  /// Returns the digest of a record in the last of these batches.
+  func digest(at offset: Int64) throws -> UInt64? {
+    var rest = self
+    while case let length = try RecordBatchHeader(parsing: rest.readable).totalBytes, length < rest.count {
+      rest.consume(length)
+    }
+    return try RecordBatch(validating: rest).digest(at: offset)
   }
 }

@@ -3,6 +3,13 @@ import Core
 import EventLog
 import Runtime
 
+/// No increment can continue the backup until it has a new point.
+package struct PointNeeded: Error, CustomStringConvertible {
+  package let description: String
+
+  init(_ cause: String) { description = "\(cause), so the backup goes on with its next point" }
+}
+
 /// Writes the increments that continue a backup. After an error it must not be used again, since its last file may or may not exist.
 struct IncrementWriter {
   /// A cut with more new bytes takes several files.
@@ -13,7 +20,10 @@ struct IncrementWriter {
   var manifest: Manifest
   /// The state in the last file, without its entries.
   private var written: Manifest
-  private var number: Int
+  /// The number of the next increment.
+  private(set) var number: Int
+  /// The increments before this number have been found in the location.
+  private var checkedBefore: Int
   /// The path of the newest file that the backup is known to have.
   private var predecessor: String
   private var contents: [ByteBuffer] = []
@@ -25,20 +35,32 @@ struct IncrementWriter {
     manifest.omissions = []
     written = manifest
     number = head.nextIncrement
+    checkedBefore = manifest.span.lowerBound
     let isPoint = manifest.id == manifest.point
     predecessor =
       isPoint ? BackupRepository.path(manifest.id) : IncrementFile.path(of: manifest.nextIncrement - 1)
   }
 
   /// Notes a new point, after which pruning may remove the last increment.
-  mutating func note(_ point: BackupID) {
-    manifest.point = point
-    predecessor = BackupRepository.path(point)
+  mutating func note(_ point: Manifest) {
+    manifest.follow(point)
+    predecessor = BackupRepository.path(point.id)
+    checkedBefore = point.span.lowerBound
+  }
+
+  /// Throws if the location has lost an increment since the last check, as when it has returned to a snapshot.
+  mutating func requireIncrements() async throws {
+    let first = min(number, max(manifest.span.lowerBound, checkedBefore - 1))
+    if let missing = try await repository.firstMissingIncrement(of: first..<number) {
+      throw PointNeeded("\(repository.location) has lost \(IncrementFile.path(of: missing))")
+    }
+    checkedBefore = number
   }
 
   var hasChanges: Bool {
     !manifest.entries.isEmpty || !written.isCut || manifest.partitions != written.partitions
       || manifest.contentEnds != written.contentEnds || manifest.omissions != written.omissions
+      || manifest.skippedBefore != written.skippedBefore
   }
 
   mutating func add(_ key: BackupEntry.Key, version: String, content: ByteBuffer) {

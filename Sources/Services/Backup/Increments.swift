@@ -81,6 +81,18 @@ extension BackupRepository {
     }
   }
 
+  /// Returns the first of some numbers that has no increment.
+  func firstMissingIncrement(of numbers: Range<Int>) async throws -> Int? {
+    var expected = numbers.lowerBound
+    while expected < numbers.upperBound {
+      let folder = FilePath(IncrementFile.path(of: expected)).parent.string
+      let start = expected
+      for file in try await increments(in: folder) where file.number == expected { expected += 1 }
+      if expected == start { return expected }
+    }
+    return nil
+  }
+
   /// Finds the newest state with a fixed number of requests; nil if the location has no intact point.
   package func head() async throws -> BackupHead? {
     let points = try await backups()
@@ -92,7 +104,7 @@ extension BackupRepository {
       guard var increment, increment.lineage == point.lineage, increment.id > point.id else {
         return BackupHead(point, nextIncrement: next)
       }
-      increment.point = point.id
+      increment.follow(point)
       return BackupHead(increment, nextIncrement: next)
     }
     return nil

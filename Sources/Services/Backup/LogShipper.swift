@@ -15,7 +15,7 @@ package final class LogShipper: Sendable {
     /// The last instants before which the backup has all records, and all content. Nil until the node ships.
     var recordsAt, contentAt: MonotonicInstant?
     var failure: String?
-    /// True if only an operator can end the failure.
+    /// True if another attempt cannot end the failure.
     var isRefused = false
     var retryAt = MonotonicInstant(nanoseconds: 0)
     var backoff = Backoff(.seconds(1), upTo: .seconds(10))
@@ -69,7 +69,7 @@ package final class LogShipper: Sendable {
       + "raise backup.rate if the location can take more"
   }
 
-  /// True if content has been skipped since the last point.
+  /// True if the next point should not wait for its time.
   package var wantsPoint: Bool { state.withLock { $0.wantsPoint } }
 
   // MARK: Requests
@@ -144,13 +144,15 @@ package final class LogShipper: Sendable {
       }
       defer { state.withLock { $0.ended += 1 } }
       if let point, session?.note(point) != true { session = nil }
+      // Only a session that has just read the head can be sure that the backup needs a point.
+      let isNew = session == nil
       do {
-        if session == nil { session = try await connect(to: repository) }
+        if isNew { session = try await connect(to: repository) }
         try await session?.runRound()
         if let session { record(session, began: began) }
       } catch let error where !Task.isCancelled && !Continuity.showsSetBack(error) {
         session = nil
-        fail(error, isRefused: false)
+        fail(error, isRefused: isNew && error is PointNeeded)
       }
     }
   }
@@ -177,13 +179,13 @@ package final class LogShipper: Sendable {
 
   private func record(_ session: ShippingSession, began: MonotonicInstant) {
     if let cause = session.skippedContent {
-      logger.warning("content left to the next backup", ["cause": .string(cause)])
+      logger.info("content left to the next point", ["cause": .string(cause)])
     }
     let failure = session.omissions.first
     let former = state.withLock { state in
       if failure == nil { state.recordsAt = began }
       if session.hasAllContent { state.contentAt = began }
-      if session.skippedContent != nil { state.wantsPoint = true }
+      state.wantsPoint = session.wantsPoint
       state.isRefused = false
       state.backoff.reset()
       return exchange(&state.failure, with: failure)
@@ -195,6 +197,7 @@ package final class LogShipper: Sendable {
     let cause = "\(error)"
     let former = state.withLock { state in
       state.isRefused = isRefused
+      if isRefused && error is PointNeeded { state.wantsPoint = true }
       if state.newPoint == nil { state.retryAt = time.monotonic.advanced(by: state.backoff.next()) }
       return exchange(&state.failure, with: cause)
     }

@@ -133,6 +133,12 @@ package struct Manifest: Hashable, Sendable {
   /// The epochs that follow must not overflow.
   private static let epochMaximum = Int64(Int32.max / 2)
   private static let omissionsMaximum = 100
+  private static let incrementsMaximum: Int64 = 999_999_999_999
+  private static let spanMinimum = 1000
+  /// A request for an increment takes a restore about as long as this many bytes of a point.
+  private static let requestBytes = 256 << 10
+  /// Each point may store its tables again, so their bytes weigh more than others.
+  private static let tableWeight = 16
 
   package internal(set) var id: BackupID
   package var source: Source
@@ -169,8 +175,12 @@ package struct Manifest: Hashable, Sendable {
   package var nextIncrement = 0
   /// False for an increment whose partitions have not yet reached the ends that they had at one instant.
   package var isCut = true
-  /// The digest of the last record of `varve.moments`, or 0. A log that was set back and has grown again has another record there.
-  package var momentDigest: UInt64 = 0
+  /// The digest of the last record of each partition, where it is known. A log that was set back and has grown again has other records there.
+  package var lastDigests: [LogMoment.Key: UInt64] = [:]
+  /// The numbers of the increments that follow `point` before the next point is due.
+  var span = 0..<Self.spanMinimum
+  /// The number after the last increment that has left content to the next point, or 0.
+  var skippedBefore = 0
   /// For the partitions whose events name content that has not been shipped, the offset before which all content has been.
   package var contentEnds: [LogMoment.Key: Int64] = [:]
 
@@ -199,6 +209,18 @@ package struct Manifest: Hashable, Sendable {
       segments[String(Substring(name[..<slash])), default: []].append((base, entry))
     }
     return segments
+  }
+
+  /// Sets the `span` of a point. The next point is due when the increments would take a restore longer than this point does.
+  mutating func planSpan() {
+    let weight = entries.reduce(0) { $0 + $1.bytes * ($1.key.kind == .tables ? Self.tableWeight : 1) }
+    span = nextIncrement..<nextIncrement + max(Self.spanMinimum, weight / Self.requestBytes)
+  }
+
+  /// Tells an increment of a newer point.
+  mutating func follow(_ point: Manifest) {
+    self.point = point.id
+    span = point.span
   }
 
   /// Records that something could not be read. One damaged file must not keep all others from being backed up.
@@ -264,7 +286,8 @@ package struct Manifest: Hashable, Sendable {
       numbers($0.value)
     }
     numbers(erasureStamp, lineage.milliseconds, point.milliseconds, Int64(nextIncrement), isCut ? 1 : 0)
-    bytes.append(varint: momentDigest)
+    numbers(Int64(span.lowerBound), Int64(span.upperBound), Int64(skippedBefore))
+    for partition in partitions { bytes.append(varint: lastDigests[partition.key] ?? 0) }
     list(contentEnds.sorted { ("\($0.key.topicID)", $0.key.index) < ("\($1.key.topicID)", $1.key.index) }) {
       string($0.key.topicID.description)
       numbers(Int64($0.key.index), $0.value)
@@ -300,9 +323,14 @@ package struct Manifest: Hashable, Sendable {
     if fields.rest.isEmpty { return }
     lineage = try fields.backup()
     point = try fields.backup()
-    nextIncrement = Int(try fields.number(upTo: 999_999_999_999))
+    nextIncrement = Int(try fields.number(upTo: Self.incrementsMaximum))
     isCut = try fields.number(upTo: 1) == 1
-    momentDigest = try fields.varint()
+    let spanStart = try fields.number(upTo: Self.incrementsMaximum)
+    span = try Int(spanStart)..<Int(fields.number(from: spanStart))
+    skippedBefore = Int(try fields.number())
+    for partition in partitions {
+      if case let digest = try fields.varint(), digest != 0 { lastDigests[partition.key] = digest }
+    }
     for (id, index, end) in try fields.list({ (try $0.topicID(), try $0.number(), try $0.number()) }) {
       contentEnds[LogMoment.Key(id, Int(index))] = end
     }

@@ -2,13 +2,25 @@ package import Core
 package import EventLog
 package import Runtime
 
-/// The content of a stripe or a blob that an event has named.
+/// The content of a stripe, a blob or a table that an event has named.
 package struct NamedContent: Sendable {
+  /// The next point takes a larger blob, since an increment is put together in memory.
+  private static let bytesMaximum = 256 << 20
+
   let offset: Int64
   let key: BackupEntry.Key
   let version: String
   let bytes: Int
-  let read: @Sendable () async throws -> ByteBuffer?
+  let read: (@Sendable () async throws -> ByteBuffer?)?
+
+  /// Names content that only a point can take.
+  package init(at offset: Int64, forPoint key: BackupEntry.Key) {
+    self.offset = offset
+    self.key = key
+    version = ""
+    bytes = 0
+    read = nil
+  }
 
   /// - Parameter read: returns nil if the content has been removed since the event.
   package init(
@@ -19,7 +31,7 @@ package struct NamedContent: Sendable {
     self.key = key
     self.version = version
     self.bytes = bytes
-    self.read = read
+    self.read = bytes <= Self.bytesMaximum ? read : nil
   }
 }
 
@@ -46,13 +58,13 @@ package protocol ShippingSource: Sendable {
 package struct ShippingSession {
   private static let readBytes = 1 << 20
   private static let contentBytesMaximum = 64 << 20
-  /// The next point takes a larger blob, since an increment is put together in memory.
-  private static let itemBytesMaximum = 256 << 20
   private static let itemsMaximum = 8192
   /// The time after which a round reads no more content, so that slow disks do not hold up the records.
   private static let contentTime = Duration.milliseconds(250)
   /// The time for which content that cannot be read is tried again, since a disk or a node may return.
   private static let contentPatience = Duration.seconds(60)
+  /// The number of rounds after which the location is checked for lost increments.
+  private static let roundsPerCheck = 64
 
   private let log: EventLog
   private let source: any ShippingSource
@@ -62,11 +74,12 @@ package struct ShippingSession {
   private var pages: [LogMoment.Key: (content: ArraySlice<NamedContent>, next: Int64)] = [:]
   private var secrets: [String: ByteBuffer]?
   private var changeCount: Int?
+  private var rounds = 0
   /// The bytes of content that the next round may take, and their limit.
   private var contentBudget: (bytes: Int, maximum: Int)
   /// The time since which no content could be read.
   private var failingSince: MonotonicInstant?
-  /// The reason why some content has been left to the next point.
+  /// The reason why the last round has left some content to the next point.
   package private(set) var skippedContent: String?
 
   /// - Parameter bytesPerSecond: the limit for content.
@@ -82,13 +95,16 @@ package struct ShippingSession {
     contentBudget = (min(bytes, IncrementWriter.fileBytes), bytes)
   }
 
-  package var hasAllContent: Bool { writer.manifest.contentEnds.isEmpty }
+  package var hasAllContent: Bool { writer.manifest.contentEnds.isEmpty && !hasSkippedContent }
+  /// True if the backup lacks content that only a point can take, or if the increments have become many.
+  package var wantsPoint: Bool { hasSkippedContent || writer.number >= writer.manifest.span.upperBound }
+  private var hasSkippedContent: Bool { writer.manifest.skippedBefore > writer.manifest.span.lowerBound }
   /// A sentence for each partition that the last round could not read.
   package var omissions: [String] { writer.manifest.omissions }
 
   /// Notes a new point. Returns false if the point has begun another lineage, which this session does not continue.
   package mutating func note(_ point: Manifest) -> Bool {
-    writer.note(point.id)
+    writer.note(point)
     return point.lineage == writer.manifest.lineage
   }
 
@@ -97,15 +113,17 @@ package struct ShippingSession {
     let began = time.monotonic
     let count = log.changeCount
     skippedContent = nil
-    if count == changeCount && hasAllContent && omissions.isEmpty { return }
+    if count == changeCount && writer.manifest.contentEnds.isEmpty && omissions.isEmpty { return }
+    if rounds.isMultiple(of: Self.roundsPerCheck) { try await writer.requireIncrements() }
+    rounds += 1
     // The moment tells this state from every other history. A full disk must not stop the backup, and the log reports the failure.
     try? await log.recordMoment()
     let cuts = try await cutWithContent()
     let hasContent = writer.bytes > 0
+    if skippedContent != nil { writer.manifest.skippedBefore = writer.number + 1 }
     for (index, cut) in cuts.enumerated() { try await addRecords(of: cut, at: index) }
     if writer.hasChanges {
       await addSecrets()
-      writer.manifest.momentDigest = try await log.momentDigest(in: writer.manifest)
       try await writer.write(isCut: true)
     }
     changeCount = count
@@ -133,6 +151,7 @@ package struct ShippingSession {
     writer.manifest.partitions = cuts.map {
       shipped[$0.key] ?? PartitionCut.Extent(topicID: $0.key.topicID, index: $0.key.index, first: 0, end: 0)
     }
+    writer.manifest.lastDigests = writer.manifest.lastDigests.filter { shipped[$0.key] != nil }
     let deadline = time.monotonic.advanced(by: Self.contentTime)
     for cut in cuts where source.namesContent(cut.partition.id.topic) {
       let start = contentEnds[cut.key] ?? shipped[cut.key]?.end ?? 0
@@ -150,12 +169,14 @@ package struct ShippingSession {
       set { writer.manifest.partitions[index] = newValue }
     }
     if cut.partition.openingFailure != nil || cut.end < extent.end { return }
+    let shippedEnd = extent.end
     // Records that have expired since the point stay in the backup, because the snapshots of tables continue from there.
     defer { extent.first = min(extent.end, max(extent.first, cut.deletedBefore)) }
     while extent.end < cut.end && !cut.isDeleted {
       if case let first = min(cut.partition.extent().first.value, cut.end), first > extent.end {
         extent.first = first
         extent.end = first
+        writer.manifest.lastDigests[cut.key] = nil
         continue
       }
       let read: (bytes: ByteBuffer, next: LogOffset)?
@@ -169,6 +190,11 @@ package struct ShippingSession {
         return writer.manifest.omit(
           "\(cut.partition.id) cannot be read from offset \(extent.end) on: \(error)")
       }
+      // The keys of those tombstones would stay in the backup. A compaction may run at any time, so the check follows the read.
+      if extent.first < shippedEnd && extent.end < cut.partition.progress.purgedEnd {
+        throw PointNeeded(
+          "compaction has removed tombstones of \(cut.partition.id) that had not been shipped")
+      }
       guard let read else { return }
       let first = try RecordBatchHeader(parsing: read.bytes.readable).baseOffset
       // A repair may have accepted this gap, and a restored log must know.
@@ -177,13 +203,12 @@ package struct ShippingSession {
       }
       writer.add(extent.segment(at: min(first, extent.end)), version: "\(read.next)", content: read.bytes)
       extent.end = read.next.value
-      if writer.bytes >= IncrementWriter.fileBytes + contentBudget.bytes { try await writeWithoutCut() }
+      writer.manifest.lastDigests[cut.key] =
+        extent.end < cut.end ? nil : try read.bytes.digest(at: extent.end - 1)
+      if writer.bytes >= IncrementWriter.fileBytes + contentBudget.bytes {
+        try await writer.write(isCut: false)
+      }
     }
-  }
-
-  private mutating func writeWithoutCut() async throws {
-    writer.manifest.momentDigest = try await log.momentDigest(in: writer.manifest)
-    try await writer.write(isCut: false)
   }
 
   // MARK: Content
@@ -232,16 +257,14 @@ package struct ShippingSession {
     }
     var rest = content
     try await forEach(Array(fitting), ahead: 8) { item in
-      item.bytes <= Self.itemBytesMaximum ? try await item.read() : nil
+      try await item.read?()
     } take: { item, outcome in
       switch outcome {
       case .success(let bytes?):
         failingSince = nil
         writer.add(item.key, version: item.version, content: bytes)
       case .success(nil):
-        if item.bytes > Self.itemBytesMaximum {
-          skippedContent = "the \(item.key) is too large for an increment"
-        }
+        if item.read == nil { skippedContent = "an increment cannot take the \(item.key)" }
       case .failure(let error):
         let since = failingSince ?? time.monotonic
         failingSince = since

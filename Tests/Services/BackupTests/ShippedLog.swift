@@ -101,10 +101,14 @@ struct ShippedLog {
     }
   }
 
-  func create(_ name: String, partitions: Int = 1, cleanup: TopicSettings.Cleanup = .delete) async throws {
+  func create(
+    _ name: String, partitions: Int = 1, cleanup: TopicSettings.Cleanup = .delete,
+    tombstoneRetention: Duration = .seconds(86_400)
+  ) async throws {
     var settings = TopicSettings()
     settings.partitions = partitions
     settings.cleanup = cleanup
+    settings.tombstoneRetention = tombstoneRetention
     settings.preallocation = .none
     try await log.createTopic(try TopicName(name), settings)
   }
@@ -135,7 +139,7 @@ struct ShippedLog {
         writer.manifest.time = SystemTime().wall.milliseconds
         try writer.manifest.describe(log, cuts)
         try await writer.add(cuts)
-        writer.manifest.momentDigest = try await log.momentDigest(in: writer.manifest)
+        writer.manifest.lastDigests = try await log.lastDigests(of: writer.manifest.partitions)
       }
     }
   }
@@ -154,6 +158,17 @@ struct ShippedLog {
     let ended = SystemTime().wall.milliseconds
     try await waitUntil { SystemTime().wall.milliseconds > ended + 1 }
     return ended + 1
+  }
+
+  /// Expects that a new session ships nothing before a point, and goes on after that point.
+  func expectNeedOfPoint() async throws {
+    var session = try await connect()
+    await #expect(throws: PointNeeded.self) { try await ship(&session) }
+    try await makePoint()
+    session = try await connect()
+    try await append("after the point", to: "jobs")
+    try await ship(&session)
+    #expect(try await restored() == contents)
   }
 
   var contents: Contents { get throws { try Self.contents(of: LogDirectory(of: log)) } }

@@ -159,6 +159,76 @@ private func increment(_ number: Int) -> FilePath {
     }
   }
 
+  @Test("An increment that the location has lost is noticed, and a point mends the backup") func gap()
+    async throws
+  {
+    let backup = SimulatedFileSystem()
+    try await ShippedLog.with(backup: backup) { site in
+      try await site.create("jobs")
+      try await site.makePoint()
+      var session = try await site.connect()
+      for number in 0..<64 {
+        try await site.append("\(number)", to: "jobs")
+        try await site.ship(&session)
+      }
+      try backup.remove(increment(30))
+      try await site.append("last", to: "jobs")
+      await #expect(throws: PointNeeded.self) { try await site.ship(&session) }
+      try await site.expectNeedOfPoint()
+    }
+  }
+
+  @Test("A tombstone that compaction has removed before it was shipped takes a point") func purgedTombstone()
+    async throws
+  {
+    try await ShippedLog.with { site in
+      try await site.create("jobs", cleanup: .compact, tombstoneRetention: .zero)
+      let jobs = try site.log.partition(PartitionID(try TopicName("jobs"), 0))
+      try await jobs.append(Record(key: ByteBuffer("deleted"), value: ByteBuffer("old")))
+      try await site.makePoint()
+      try await jobs.append(Record(key: ByteBuffer("deleted"), value: nil))
+      try await site.append("kept", to: "jobs")
+      try await jobs.seal()
+      for _ in 0..<2 { try await site.log.compact() }
+      #expect(try site.contents == ["jobs-0": ["2 kept"]])
+      try await site.expectNeedOfPoint()
+    }
+  }
+
+  @Test("A point is wanted before a restore has to read more than 1,000 increments of a small log")
+  func span() async throws {
+    try await ShippedLog.with { site in
+      try await site.create("jobs")
+      try await site.makePoint()
+      var session = try await site.connect()
+      while !session.wantsPoint {
+        try await site.append("job", to: "jobs")
+        try await session.runRound()
+      }
+      let counts = site.store.takeCounts()
+      #expect(try site.contents["jobs-0"]?.count == 1000 && counts["list", default: 0] < 40)
+      #expect(try await site.connect().wantsPoint)
+      _ = session.note(try await site.makePoint())
+      #expect(!session.wantsPoint)
+    }
+  }
+
+  @Test("Content that was left to a point is missing until that point, also for a new leader")
+  func skippedContent() async throws {
+    try await ShippedLog.with { site in
+      try await site.create("photos")
+      try await site.makePoint()
+      var session = try await site.connect()
+      for value in ["first", "second"] { try await site.append(value, to: "photos") }
+      try await site.log.deleteRecords(in: PartitionID(try TopicName("photos"), 0), before: LogOffset(1))
+      try await site.ship(&session)
+      session = try await site.connect()
+      #expect(session.wantsPoint && !session.hasAllContent)
+      _ = session.note(try await site.makePoint())
+      #expect(!session.wantsPoint && session.hasAllContent)
+    }
+  }
+
   @Test("Of two leaders that continue the same backup, the second fails") func twoWriters() async throws {
     try await ShippedLog.with { site in
       try await site.create("jobs")
@@ -284,9 +354,40 @@ private func increment(_ number: Int) -> FilePath {
         try await site.create("topic-\(number)")
         try await site.log.recordMoment()
       }
-      #expect(try await site.continuity() == .isSetBack(evidence: "changes"))
+      #expect(try await site.continuity() == .isSetBack(evidence: "at least 1 record of jobs"))
       let recorded = try await RestoreSource(from: site.repository).recordedCuts().table
       #expect(try await site.log.withMoments { $0.lastMoment(beforePartingFrom: recorded) } == shared)
+    }
+  }
+
+  @Test("One partition that has been set back is noticed after it has grown again") func outgrownPartition()
+    async throws
+  {
+    let disk = SimulatedFileSystem()
+    let backup = SimulatedFileSystem()
+    try await ShippedLog.with(disk, backup: backup) { site in
+      try await site.create("jobs")
+      try await site.append("early", to: "jobs")
+      try await site.makePoint()
+    }
+    let snapshot = disk.copy()
+    try await ShippedLog.with(disk, backup: backup) { site in
+      var session = try await site.connect()
+      try await site.append("late", to: "jobs")
+      try await site.ship(&session)
+    }
+    let folder = FilePath("/log/jobs-0")
+    for file in try snapshot.list(folder) {
+      try disk.replace(
+        atomically: folder / file.name,
+        with: snapshot.contents(of: folder / file.name, bytesMaximum: 64 << 20))
+    }
+    try await ShippedLog.with(disk, backup: backup) { site in
+      try await site.append("other", to: "jobs")
+      #expect(try site.contents == ["jobs-0": ["0 early", "1 other"]])
+      #expect(try await site.continuity() == .isSetBack(evidence: "at least 1 record of jobs"))
+      let head = try #require(try await site.repository.head()).manifest
+      #expect(try LogOutline(of: LogDirectory(of: site.log), comparedWith: head).hasDiverged)
     }
   }
 

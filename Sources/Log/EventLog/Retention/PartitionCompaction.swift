@@ -204,7 +204,7 @@ struct PartitionCompaction {
         discardCleaned(&history)
         return false
       }
-      if replicaLimit != nil { replacement.purgedEnd = filter.purgedEnd }
+      replacement.purgedEnd = filter.purgedEnd
       history.cleaned = nil
       history.replacement = replacement
       after.bytes = replacement.bytes

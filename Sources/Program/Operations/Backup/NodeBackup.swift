@@ -103,7 +103,7 @@ struct NodeBackup {
       cuts[index].end = listing.end
     }
     try await writer.add(cuts)
-    writer.manifest.momentDigest = try await log.momentDigest(in: writer.manifest)
+    writer.manifest.lastDigests = try await log.lastDigests(of: writer.manifest.partitions)
     return listing?.stripes ?? []
   }
 
@@ -169,7 +169,7 @@ struct NodeBackup {
       for name in tables.irreplaceable {
         let hasSnapshot = copied.contains { $0.hasPrefix(name.snapshotsInBackup) }
         // The events after a snapshot are gone with their topic.
-        guard isOnServer || !tables.canCompute(name) && (!hasSnapshot || tables.hasLostTopic(name)) else {
+        guard isOnServer || tables.needsSnapshot(name) && (!hasSnapshot || tables.hasLostTopic(name)) else {
           continue
         }
         let models = try await node.running(ProjectionsFeature.self).engine.readModels

@@ -2,6 +2,7 @@ import Backup
 import Chunks
 import CommandLine
 import Core
+import DeclaredProjections
 import EventLog
 import Features
 import FileService
@@ -9,6 +10,7 @@ import LogReplication
 import Namespace
 import Node
 import Observability
+import Projections
 import Runtime
 import Sync
 
@@ -119,14 +121,29 @@ private struct NodeContent: ShippingSource {
   func namesContent(_ topic: TopicName) -> Bool {
     topic.text == NamespaceDomain.topicText && FilesFeature.isEnabled(in: configuration)
       || topic.text == SyncDomain.topicText && SyncFeature.isEnabled(in: configuration)
+      || topic.text == DeclarationHistory.topicText
   }
 
   func content(in offsets: Range<Int64>, of partition: Partition) async throws -> (
     content: [NamedContent], next: Int64
   )? {
-    guard partition.id.topic.text == NamespaceDomain.topicText else {
-      return try await BlobBackup(running: features)?.newBlobs(in: offsets, of: partition)
+    switch partition.id.topic.text {
+    case NamespaceDomain.topicText: try await newStripes(in: offsets, of: partition)
+    case SyncDomain.topicText: try await BlobBackup(running: features)?.newBlobs(in: offsets, of: partition)
+    default: (try await newTables(at: offsets.lowerBound), offsets.upperBound)
     }
+  }
+
+  /// The tables that a restore cannot compute from the log need a snapshot, which only a point has.
+  private func newTables(at offset: Int64) async throws -> [NamedContent] {
+    try await DeclarationHistory(in: log.events).readersOfCompactedHistory(in: log).map {
+      NamedContent(at: offset, forPoint: BackupEntry.Key(.tables, "of \($0)"))
+    }
+  }
+
+  private func newStripes(in offsets: Range<Int64>, of partition: Partition) async throws -> (
+    content: [NamedContent], next: Int64
+  )? {
     guard let stripes else { return nil }
     let page = try await stripes.newStripes(in: offsets, of: partition)
     let content = page.stripes.map { offset, stripe in

@@ -258,7 +258,7 @@ package struct NodeRestore {
     let backup = try StripeRestore(from: source, for: log)
     let entries = backup.entries
     let hasLostRecords = source.losses > 0
-    try await rollBackEditedFiles(StripeBackup(service), backup, log)
+    let rolledBack = try await rollBackEditedFiles(StripeBackup(service), backup, log)
     let advance = observer.begin("restoring files", entries.values.reduce(0) { $0 + $1[0].bytes })
     let unnamed = LockedValue(Set(entries.keys.map { FilePath($0).parent.string }))
     let incomplete = try await StripeBackup(service).restore { stripe in
@@ -268,6 +268,10 @@ package struct NodeRestore {
     }
     if hasLostRecords, source.moment == nil, case let count = unnamed.withLock({ $0.count }), count > 0 {
       try source.lose("the content of \(count.counted("file")), which the restored log does not name")
+    }
+    for path in rolledBack where !incomplete.contains(path) {
+      source.lack(
+        "the last edits of \(path), which have not reached the backup; the file has its earlier content")
     }
     for path in incomplete {
       if backup.hasMetDamage {
@@ -279,9 +283,9 @@ package struct NodeRestore {
   }
 
   /// If the last edits of a file have not reached the backup, the file gets its content of the last cut that has all content. A mix of
-  /// two versions would corrupt a database.
+  /// two versions would corrupt a database. Returns the paths of those files.
   private func rollBackEditedFiles(_ stripes: StripeBackup, _ backup: StripeRestore, _ log: EventLog)
-    async throws
+    async throws -> [String]
   {
     let domain = try NamespaceDomain()
     let earlier = source.manifests[0]
@@ -290,19 +294,19 @@ package struct NodeRestore {
     guard let end = earlier.contentEnds[key] ?? (source.manifests.count == 2 ? earlier.end(of: key) : nil),
       try await Baseline.current(of: domain.topic, in: log.events)?.positions[PartitionID(domain.topic, 0)]
         ?? 0 <= end
-    else { return }
+    else { return [] }
     let edited = try await stripes.files { try await !backup.has($0) }
-    if edited.isEmpty { return }
+    if edited.isEmpty { return [] }
     let folder = try LocalFileSystem().createTemporaryDirectory(in: data, prefix: ".tmp-")
-    try await TemporaryEventLoop.with { loop in
+    return try await TemporaryEventLoop.with { loop in
       let tables = try await Store.openSQLite((folder / "tables.sqlite").string, on: loop)
-      try await withCleanup {
+      return try await withCleanup {
         try await Replay(domain, from: log.events).run(into: tables, to: .offset(LogOffset(end)))
+        var paths: [String] = []
         for file in edited {
-          guard let path = try await stripes.rollBack(file, to: tables) else { continue }
-          source.lack(
-            "the last edits of \(path), which have not reached the backup; the file has its earlier content")
+          if let path = try await stripes.rollBack(file, to: tables) { paths.append(path) }
         }
+        return paths
       } cleanup: {
         try await tables.close()
         try LocalFileSystem().removeTree(folder)

@@ -126,10 +126,11 @@ package struct Survey: Sendable {
       remains.log = later.isEmpty ? .outdated : .behindBackup
     }
     let only = (log: later.values.reduce(0, &+), backup: lacking.values.reduce(0, &+))
+    let bound = log.hasDiverged ? "at least " : ""
     findings.append(
       (
         "",
-        "the log has \(only.log.counted("record")) that the backup lacks, and lacks \(only.backup) that the backup has"
+        "the log has \(bound)\(only.log.counted("record")) that the backup lacks, and lacks \(bound)\(only.backup) that the backup has"
       ))
   }
 

@@ -33,6 +33,11 @@ package struct TablesBackup: Sendable {
     !revisionsInUse(of: name).allSatisfy(lacksEvents)
   }
 
+  /// True if a restore needs a snapshot of the tables, now or as soon as a compacted topic has sealed a segment.
+  package func needsSnapshot(_ name: ProjectionName) -> Bool {
+    !canCompute(name) || revisionsInUse(of: name).contains(where: log.compactsEvents)
+  }
+
   package func hasLostTopic(_ name: ProjectionName) -> Bool {
     revisionsInUse(of: name).contains(where: lacksTopic)
   }
@@ -140,6 +145,13 @@ package struct TablesBackup: Sendable {
     let partitions = (try? state.revision.localPartitions(in: log)) ?? []
     return history.entries[state.revision.name]?.revisions.contains(state.revision) == true
       && partitions.allSatisfy { state.positions[$0.id, default: 0] <= $0.extent().end.value }
+  }
+}
+
+extension DeclarationHistory {
+  /// The projections that need records of a compacted topic which later records replace.
+  package func readersOfCompactedHistory(in log: EventLog) -> [ProjectionName] {
+    declared.filter(log.compactsEvents).map(\.name)
   }
 }
 
