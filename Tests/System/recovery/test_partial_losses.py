@@ -15,7 +15,7 @@ import pytest
 from ..backup.commands import backup, create, files_node, recover, shipped, values, verify_node
 from ..cluster.files import FilesCluster
 from ..files.files_node import BAD_DATA, DATA_LOST, delete_disk, read, write
-from ..harness import free_port, wait
+from ..harness import Node, free_port, wait
 from ..harness.clock import Clock
 from ..harness.moments import moment
 from ..harness.seaweedfs import start_bucket
@@ -27,6 +27,11 @@ BANK = """-- @from bank guarded
 create table accounts (id text primary key, cents integer not null check (cents >= 0));
 -- @on * (cents integer)
 insert into accounts values (:_key, :cents) on conflict (id) do update set cents = accounts.cents + :cents;
+"""
+COUNTS = """-- @from visits compacted
+create table counts (id text primary key, visits integer not null);
+-- @on *
+insert into counts values (:_key, 1) on conflict (id) do update set visits = counts.visits + 1;
 """
 
 
@@ -250,6 +255,25 @@ def test_a_file_whose_content_has_not_arrived_is_named(folder):
     restored = files_node(folder / "restored")
     assert "/video, whose content has not reached the backup" in recover(restored, folder / "backups", code=DATA_LOST).stderr
     assert restored.retrieve("/early") == b"early"
+
+
+def test_new_tables_over_a_compacted_topic_get_a_point(folder):
+    clock, topics = Clock(folder), {"topics": {"visits": {"cleanup": "compact"}}}
+    clock.control()
+    node = Node(folder / "node", Directory(folder).settings | topics).start(env=clock.environment)
+    node.wait_for_lines("backup complete")
+    node.run("log", "append", "visits", "--key", "anna", "{}")
+    node.run("projections", "apply", write(folder / "counts.sql", COUNTS))
+    clock.advance(10)
+    shipped(node)
+    node.run("log", "append", "visits", "--key", "anna", "{}")
+    shipped(node)
+    node.kill()
+    restored = Node(folder / "restored", Directory(folder).settings)
+    recover(restored)
+    restored.start()
+    sql = "select visits from counts"
+    wait("both visits", lambda: '"visits":2' in restored.run("query", "counts", "--sql", sql, "--json", code=None).stdout)
 
 
 @pytest.mark.any_engine

@@ -38,7 +38,7 @@ package struct BackupConfiguration: ConfigurationSection {
       "A directory, or s3://BUCKET/FOLDER. The leader sends every change there within a second.")
     section.key(
       "interval", \.interval, .duration(.seconds(1) ... .seconds(365 * 86_400)),
-      "Time between two points, from which a restore begins. Default: 6h.")
+      "Longest time between two points, from which a restore begins. Default: 6h.")
     section.key(
       "history", \.history, .duration(.seconds(1) ... .seconds(3650 * 86_400)),
       "Age up to which every second can be restored. Default: 7d.")
