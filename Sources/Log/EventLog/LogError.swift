@@ -116,7 +116,8 @@ extension Corruption: CustomStringConvertible {
     return isReplicated
       ? "\(finding); no node that responds has an intact copy of \(offsets). "
         + "Start the other nodes, or see \"A damaged log\" in docs/operating/cluster.md"
-      : "\(finding); the backup has not supplied \(offsets). Check that the backup can be read; otherwise, \(repair)"
+      : "\(finding); the backup has not supplied \(offsets). Check that the backup can be read. "
+        + "`varve recover --from-backup` restores the whole log; otherwise, \(repair)"
   }
 }
 

@@ -24,7 +24,7 @@ package struct LogOutline: Sendable {
   package var hasDiverged: Bool { !diverged.isEmpty }
 
   /// Describes an open log with all records that were committed before the call.
-  init(of log: EventLog, comparedWith backup: Manifest) async throws {
+  package init(of log: EventLog, comparedWith backup: Manifest) async throws {
     try await log.passBarrier()
     try await log.applyCommitted()
     topicListEnd = log.topicList.extent().end.value

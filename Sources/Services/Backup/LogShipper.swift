@@ -162,7 +162,8 @@ package final class LogShipper: Sendable {
     // The head is read first. A leader that has been replaced then fails at the barrier, instead of finding the backup ahead.
     guard let head = try await repository.head() else {
       state.withLock {
-        $0.failure = "\(repository.location) has no backup yet that the log could continue"
+        $0.failure =
+          "\(repository.location) has no point that the log could continue; unless one is being made, run `varve backup create`"
         if $0.newPoint == nil { $0.retryAt = time.monotonic.advanced(by: $0.backoff.next()) }
       }
       return nil

@@ -97,7 +97,8 @@ package struct RestoreSource: Sendable {
       if let manifest = try await repository.intactManifest(of: id) { stamps.append(BackupStamp(manifest)) }
     }
     var reach: BackupRepository.Reach?
-    if let base = stamps.last(where: { $0.time <= moment }) {
+    // A point from a clock that was set back is the last one before many moments, but not the nearest one.
+    if let base = stamps.filter({ $0.time <= moment }).max(by: { ($0.time, $0.id) < ($1.time, $1.id) }) {
       reach = try await repository.follow(try await repository.manifest(of: base.id), upTo: moment)
     }
     if let reach, let earlier = reach.earlier { return [earlier, reach.last] }

@@ -251,10 +251,27 @@ def test_a_file_whose_content_has_not_arrived_is_named(folder):
     shipped(node)
     node.store("/video", os.urandom(30 << 20))
     shipped(node, "records")
+    node.wait_until("the lag", lambda: re.search(r"backup  [1-9]\d* s behind", node.run("status", code=None).stdout))
     node.kill()
     restored = files_node(folder / "restored")
     assert "/video, whose content has not reached the backup" in recover(restored, folder / "backups", code=DATA_LOST).stderr
     assert restored.retrieve("/early") == b"early"
+
+
+def test_no_command_hides_a_missing_segment_or_partition(folder):
+    node = Node(folder / "node", Directory(folder).settings | {"topics": {"jobs": {"segment_bytes": 4096}}}).start()
+    node.wait_for_lines("backup complete")
+    for number in range(3):
+        node.run("log", "append", "jobs", f"{number}" * 3000)
+    node.stop()
+    jobs = values(node, "jobs")
+    sorted(node.data.glob("log/jobs-0/*.log"))[1].unlink()
+    assert "jobs-0 is damaged" in node.run("log", "cat", "jobs", code=BAD_DATA).stderr
+    shutil.rmtree(node.data / "log/jobs-0")
+    node.run("log", "repair", "jobs", "--yes")
+    assert "the backup has records of jobs that the log lacks" in recover(node, code=DATA_LOST).stderr
+    recover(node, "--from-backup")
+    assert values(node, "jobs") == jobs
 
 
 def test_new_tables_over_a_compacted_topic_get_a_point(folder):

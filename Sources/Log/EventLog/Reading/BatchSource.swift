@@ -59,7 +59,6 @@ extension BatchSource {
   var isRetired: Bool { false }
   var isReplicated: Bool { false }
   var heals: Bool { false }
-  var hasAdjacentSegments: Bool { false }
 
   func leaderEpoch(at offset: Int64) -> Int32? { nil }
 

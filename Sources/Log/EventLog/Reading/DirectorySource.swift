@@ -8,6 +8,8 @@ import Runtime
 final class DirectorySource: BatchSource {
   let directory: SegmentDirectory
   let remote: (any RemoteRecords)?
+  /// False in the directory of a Kafka broker, whose compaction removes the last batches of a segment too.
+  let hasAdjacentSegments: Bool
   /// The lock that a writer would hold; nil if this process is the writer.
   private let lockPath: FilePath?
   private let state = LockedValue(State())
@@ -35,7 +37,11 @@ final class DirectorySource: BatchSource {
   /// The limit of attempts to read files that change meanwhile.
   private static let attemptsMaximum = 64
 
-  init(_ directory: SegmentDirectory, lockPath: FilePath?, remote: (any RemoteRecords)? = nil) {
+  init(
+    _ directory: SegmentDirectory, lockPath: FilePath?, hasAdjacentSegments: Bool,
+    remote: (any RemoteRecords)? = nil
+  ) {
+    self.hasAdjacentSegments = hasAdjacentSegments
     self.remote = remote
     self.directory = directory
     self.lockPath = lockPath

@@ -57,7 +57,7 @@ public struct PartitionInspector: Sendable {
     self.lockPath = lockPath
     source = DirectorySource(
       SegmentDirectory(files: files, path: path, partition: id), lockPath: isOwn ? nil : lockPath,
-      remote: remote)
+      hasAdjacentSegments: settings != nil, remote: remote)
   }
 
   public var directory: SegmentDirectory { source.directory }

@@ -17,7 +17,7 @@ extension TopicDirectories {
       reason:
         "is missing, but the topic list has this partition. Mount its disk, if it has its own. If "
         + "the partition is lost, was never created or belongs to a deleted topic, `varve log repair \(partition.topic)` "
-        + "creates it without records")
+        + "creates it without records. With a backup, run `varve recover` instead")
   }
 
   /// Throws for a directory that was renamed or copied.

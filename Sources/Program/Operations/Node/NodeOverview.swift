@@ -69,7 +69,7 @@ package struct NodeOverview: Codable, Sendable {
   /// The time at which this node began its last complete backup, and the seconds since then.
   package let lastBackupAt: Timestamp?
   package let backupAgeSeconds: Int64?
-  /// The whole seconds by which the records in the backup are behind the log; nil unless this node ships them.
+  /// The whole seconds by which the records or the content in the backup are behind the log; nil unless this node ships them.
   package let backupLagSeconds: Int64?
   /// The stripes of the file system that cannot be read; nil while it is not open.
   package let lostStripes: Int?
@@ -100,7 +100,9 @@ package struct NodeOverview: Codable, Sendable {
     makesBackups = features.isLeading
     lastBackupAt = backup
     backupAgeSeconds = backup.map { max(0, context.time.wall.seconds - $0.seconds) }
-    backupLagSeconds = features.started(ShippingFeature.self)?.lag?.records.components.seconds
+    backupLagSeconds = features.started(ShippingFeature.self)?.lag.map {
+      max($0.records, $0.content).components.seconds
+    }
     lostStripes = features.started(FilesFeature.self).map { RedundancyMonitor($0.service).lostStripes }
     services = Self.services(of: features, report, node.configuration)
     let forecast = try node.monitor().forecast(.freeBytes, free: freeBytes, total: totalBytes)

@@ -92,10 +92,20 @@ package struct RecoveryCompletion {
     report.lost += try await log.partitionsBehindLastMoment().map {
       "\($0.partition) has lost its last \($0.records.counted("record")), which the node had acknowledged"
     }
-    guard let head = source?.last,
-      case .isSetBack(let evidence) = try await Continuity(of: log, after: head)
-    else { return }
+    guard let head = source?.last, let evidence = try await lack(of: log, against: head) else { return }
     report.lost.append("the backup has \(evidence) that the log lacks; --from-backup restores them")
+  }
+
+  /// Describes the records of the backup that the log has lost. A restore has given up its later records on purpose, but a repair has not.
+  private func lack(of log: EventLog, against head: Manifest) async throws -> String? {
+    let outline = try await LogOutline(of: log, comparedWith: head)
+    switch Continuity(of: outline, after: head) {
+    case .isSetBack(let evidence): return evidence
+    case .departs where log.restoreEpoch == head.timeline:
+      let topics = outline.records(onlyIn: head).keys.filter { !Survey.isBookkeeping($0) }
+      return topics.min().map { "records of \($0)" }
+    default: return nil
+    }
   }
 
   private func restoreFiles(of log: EventLog, _ report: inout RecoveryOperations.Report) async throws {

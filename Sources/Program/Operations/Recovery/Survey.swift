@@ -135,7 +135,7 @@ package struct Survey: Sendable {
   }
 
   /// True for a topic that a node writes for itself whenever it runs.
-  private static func isBookkeeping(_ topic: TopicName) -> Bool {
+  static func isBookkeeping(_ topic: TopicName) -> Bool {
     [TopicName.moments.text, AuditTopic.text, SharedSettings.topicText, CopiedTopic.cluster.rawValue]
       .contains(topic.text)
   }

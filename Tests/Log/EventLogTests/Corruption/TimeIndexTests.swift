@@ -28,7 +28,8 @@ struct TimeIndexTests {
 
   @Test func noFlippedBitChangesTheOffsetOfATime() throws {
     try withEachFlippedBit { partition, files, bit in
-      let directory = DirectorySource(BarePartition.directory(on: files), lockPath: nil)
+      let directory = DirectorySource(
+        BarePartition.directory(on: files), lockPath: nil, hasAdjacentSegments: true)
       for source in [partition.table(on: files), directory] as [any BatchSource] {
         let wanted: [Int64] = [1000, 1500, 2500, 3500, 9200, 9500]
         let found = try wanted.map { try BatchReader.firstRecord(at: $0, in: source, .init())?.offset }

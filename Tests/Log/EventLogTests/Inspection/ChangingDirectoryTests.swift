@@ -60,7 +60,8 @@ struct ChangingDirectoryTests {
     let listings = try [5, 50].map { (count: Int) throws -> Int in
       let segment = [BarePartition.Append(records: [Record("value")])]
       let files = try BarePartition(Array(repeating: segment, count: count)).files
-      let source = DirectorySource(BarePartition.directory(on: files), lockPath: nil)
+      let source = DirectorySource(
+        BarePartition.directory(on: files), lockPath: nil, hasAdjacentSegments: true)
       var reader = try BatchReader(source, from: ReadStart.beginning, options: .init())
       var batches = 0
       while try reader.next() != nil { batches += 1 }
