@@ -145,6 +145,8 @@ package struct BackupChain: Sendable {
     for (index, extent) in increment.partitions.enumerated() {
       let before = formerExtents[extent.key]
       cut.partitions[index].first = min(extent.end, max(extent.first, before?.first ?? 0))
+      // A repair may have accepted a gap in records that had been shipped. Only the next point knows of that gap.
+      cut.partitions[index].gaps = extent.gaps.union(before?.gaps.ranges ?? [])
       // The content is known to be whole only at a cut where none was waiting.
       guard increment.contentEnds[extent.key] != nil else { continue }
       cut.contentEnds[extent.key] = former.contentEnds[extent.key] ?? before?.end ?? 0

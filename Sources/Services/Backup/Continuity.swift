@@ -70,6 +70,11 @@ package struct LogOutline: Sendable {
     if backup.lastDigests[key, default: digest] != digest { diverged.insert(key) }
   }
 
+  /// True if a restore lies between a backup and the log. `varve recover` raises the epoch only by one if it keeps the log.
+  package func isRestored(since backup: Manifest) -> Bool {
+    !(backup.timeline..<backup.epoch + BackupStamp.skippedEpochs).contains(restoreEpoch)
+  }
+
   /// The numbers of records that the log has after some ends, or had at its last cut, by topic.
   package func records(after ends: [LogMoment.Key: Int64], lastCut: LogMoment?) -> [TopicName: Int] {
     var counts: [TopicName: Int] = [:]
@@ -120,9 +125,7 @@ package enum Continuity: Equatable, Sendable {
     }
     var behind: Set<TopicName> = []
     var hasForked = false
-    // `varve recover` raises the epoch by one if it keeps the log.
-    let keepsLog = (backup.timeline..<backup.epoch + BackupStamp.skippedEpochs).contains(log.restoreEpoch)
-    var departs = !keepsLog
+    var departs = log.isRestored(since: backup)
     for extent in backup.partitions {
       guard let topic = log.topics[extent.topicID] else { continue }
       let timeline = topic.timeline

@@ -1,5 +1,6 @@
 import Backup
 import Core
+import EventLog
 
 /// The fields of a manifest. With a valid checksum, the input is also read as the file of a manifest or an increment, and as `last-backup`.
 let backupManifestFuzz = FuzzTarget(name: "backup-manifest") { bytes in

@@ -267,11 +267,27 @@ def test_no_command_hides_a_missing_segment_or_partition(folder):
     jobs = values(node, "jobs")
     sorted(node.data.glob("log/jobs-0/*.log"))[1].unlink()
     assert "jobs-0 is damaged" in node.run("log", "cat", "jobs", code=BAD_DATA).stderr
-    shutil.rmtree(node.data / "log/jobs-0")
-    node.run("log", "repair", "jobs", "--yes")
-    assert "the backup has records of jobs that the log lacks" in recover(node, code=DATA_LOST).stderr
+    for _ in ("a segment", "the partition"):
+        node.run("log", "repair", "jobs", "--yes")
+        assert "the backup has records of jobs that the log lacks" in recover(node, code=DATA_LOST).stderr
+        shutil.rmtree(node.data / "log/jobs-0")
     recover(node, "--from-backup")
     assert values(node, "jobs") == jobs
+    # A gap that the operator accepts in shipped records must not make the later states unrestorable.
+    create(node)
+    node.start()
+    for number in range(3, 6):
+        node.run("log", "append", "jobs", f"{number}" * 3000)
+    node.stop()
+    sorted(node.data.glob("log/jobs-0/*.log"))[-2].unlink()
+    node.run("log", "repair", "jobs", "--yes")
+    node.start().run("log", "append", "jobs", "before the point")
+    shipped(node)
+    create(node)
+    node.run("log", "append", "jobs", "after the point")
+    node.stop()
+    recover(restored := Node(folder / "restored", node.settings))
+    assert values(restored, "jobs") == values(node, "jobs") and "4" * 3000 not in values(node, "jobs")
 
 
 def test_new_tables_over_a_compacted_topic_get_a_point(folder):

@@ -105,7 +105,7 @@ extension EventLog {
 
   /// Sets a step that precedes the deletion of a topic, so that a backup can take the last records.
   public func beforeDeletingTopic(_ step: (@Sendable () async -> Void)?) {
-    stepBeforeDeletion.withLock { $0 = step }
+    shared.hooks.withLock { $0.beforeDeletion = step }
   }
 
   var partitionsByTopic: [(UUID, [Partition])] {

@@ -9,6 +9,12 @@ public protocol BackupCopy: Sendable {
   func batches(in range: Range<Int64>, of request: BackupRequest) async throws -> ByteBuffer
 }
 
+/// The functions for a backup that are set after the log has opened.
+struct BackupHooks: Sendable {
+  var timeline: @Sendable (TopicName) -> TopicTimeline? = { _ in nil }
+  var beforeDeletion: (@Sendable () async -> Void)?
+}
+
 /// The partition for which records are requested from a backup.
 public struct BackupRequest: Sendable {
   public let partition: LogMoment.Key
@@ -27,7 +33,8 @@ extension Partition {
       guard range.lowerBound < copy.progress.highWatermark else { return copy }
       let purgedBefore = shared.time.wall.milliseconds - settings.tombstoneRetention.boundedMilliseconds
       let request = BackupRequest(
-        partition: LogMoment.Key(topicID, id.index), timeline: shared.timelines.withLock { $0(id.topic) },
+        partition: LogMoment.Key(topicID, id.index),
+        timeline: shared.hooks.withLock { $0 }.timeline(id.topic),
         outdatedBefore: settings.cleanup.compacts ? purgedBefore : 0)
       copy.batches = try await backup.batches(in: range, of: request)
       return copy

@@ -59,7 +59,6 @@ public final class EventLog: Sendable {
   let shared: EventLogDependencies
   let metadata: Partition
   let state: LockedValue<State>
-  let stepBeforeDeletion = LockedValue<(@Sendable () async -> Void)?>(nil)
   /// Serializes changes of topics.
   private let mutex = AsyncMutex()
   private let lock: LockedValue<FileLock?>
@@ -207,7 +206,7 @@ public final class EventLog: Sendable {
       throw error
     }
     shared.scheduler.onTick { [weak self] in self?.runMaintenance() }
-    shared.timelines.withLock { $0 = { [weak self] in self?.timeline(of: $0) } }
+    shared.hooks.withLock { $0.timeline = { [weak self] in self?.timeline(of: $0) } }
     registerGauges(in: registry)
   }
 
@@ -435,7 +434,7 @@ extension EventLog {
   ///
   /// After an error the topic is either untouched or gone. In the second case, the next start removes what is left.
   public func deleteTopic(_ name: TopicName) async throws(LogError) {
-    await stepBeforeDeletion.withLock { $0 }?()
+    await shared.hooks.withLock { $0 }.beforeDeletion?()
     try await changeTopics { () throws(LogError) in
       if let entry = try self.entry(name) {
         if let projection = entry.settings.guardedBy {

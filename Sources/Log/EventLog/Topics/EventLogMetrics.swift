@@ -101,8 +101,7 @@ struct EventLogDependencies: Sendable {
   var externalTopics: [TopicName: any ExternalTopic] = [:]
   var cacheBytes: Int?
   var backup: (any BackupCopy)?
-  /// Looks up the timeline of a topic, once the log is open.
-  let timelines = LockedValue<@Sendable (TopicName) -> TopicTimeline?>({ _ in nil })
+  let hooks = LockedValue(BackupHooks())
   /// Held while a high watermark rises, so that a cut can read the high watermarks of all partitions at one
   /// instant.
   let committing = LockedValue(CommitState())

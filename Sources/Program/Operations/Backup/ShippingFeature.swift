@@ -79,7 +79,7 @@ struct ShippingFeature: NodeFeature {
   {
     let outcome = LockedValue<(BackupHead, location: String)??>(nil)
     let deadline = scope.time.monotonic.advanced(by: Self.checkTimeout)
-    let reading = Task { [backup = configuration.backup] in
+    let reading = scope.context.monitorLoop.spawn { [backup = configuration.backup] in
       // The shipper meets the same error again, and reports it.
       let found = try? await backup.withRepository(at: nil, observer) { repository in
         try await repository.head().map { ($0, location: repository.location) }

@@ -99,12 +99,15 @@ package struct RecoveryCompletion {
   /// Describes the records of the backup that the log has lost. A restore has given up its later records on purpose, but a repair has not.
   private func lack(of log: EventLog, against head: Manifest) async throws -> String? {
     let outline = try await LogOutline(of: log, comparedWith: head)
-    switch Continuity(of: outline, after: head) {
-    case .isSetBack(let evidence): return evidence
-    case .departs where log.restoreEpoch == head.timeline:
-      let topics = outline.records(onlyIn: head).keys.filter { !Survey.isBookkeeping($0) }
-      return topics.min().map { "records of \($0)" }
-    default: return nil
+    if case .isSetBack(let evidence) = Continuity(of: outline, after: head) { return evidence }
+    if outline.isRestored(since: head) { return nil }
+    let stored = Dictionary(head.partitions.map { ($0.key, $0) }) { first, _ in first }
+    let withNewGaps = try await features.context.loops.pool.perform { [cuts = log.currentCut] in
+      try cuts.filter { cut in try stored[cut.key]?.hasRecords(in: cut.extent().gaps) == true }.map(
+        \.partition.id.topic)
+    }
+    return (withNewGaps + outline.records(onlyIn: head).keys).filter { !Survey.isBookkeeping($0) }.min().map {
+      "records of \($0)"
     }
   }
 
@@ -147,5 +150,11 @@ package struct RecoveryCompletion {
           "the tables of \(name)" + (features.isServing ? "; restart the node to use them" : ""))
       }
     }
+  }
+}
+
+extension PartitionCut.Extent {
+  fileprivate func hasRecords(in others: KnownGaps) -> Bool {
+    gaps.union(others.ranges.map { $0.clamped(to: LogOffset(first)..<LogOffset(end)) }) != gaps
   }
 }
