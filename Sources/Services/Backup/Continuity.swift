@@ -237,11 +237,10 @@ extension Manifest {
 extension RecordBatch {
   /// Returns nil if the batch has no record of a producer at an offset. Compaction and erasure remove records, but change none.
   fileprivate func digest(at offset: Int64) -> UInt64? {
-    guard !header.attributes.isControl,
-      let record = try? records().last(where: { $0.offset == offset })?.record
+    guard !header.attributes.isControl, let stored = try? records().last(where: { $0.offset == offset })
     else { return nil }
-    return Piece.digest(of: record.key ?? ByteBuffer()) &* 31
-      &+ Piece.digest(of: record.value ?? ByteBuffer())
+    let parts = [stored.record.key, stored.record.value].map { Piece.digest(of: $0 ?? ByteBuffer()) }
+    return parts.reduce(UInt64(bitPattern: stored.timestamp)) { $0 &* 31 &+ $1 }
   }
 }
 

@@ -191,7 +191,8 @@ package struct ShippingSession {
           "\(cut.partition.id) cannot be read from offset \(extent.end) on: \(error)")
       }
       // The keys of those tombstones would stay in the backup. A compaction may run at any time, so the check follows the read.
-      if extent.first < shippedEnd && extent.end < cut.partition.progress.purgedEnd {
+      let progress = cut.partition.progress
+      if extent.first < shippedEnd && extent.end < progress.purgedEnd && progress.purgedEnd <= progress.end {
         throw PointNeeded(
           "compaction has removed tombstones of \(cut.partition.id) that had not been shipped")
       }

@@ -181,7 +181,9 @@ private func increment(_ number: Int) -> FilePath {
   @Test("A tombstone that compaction has removed before it was shipped takes a point") func purgedTombstone()
     async throws
   {
-    try await ShippedLog.with { site in
+    let disk = SimulatedFileSystem()
+    let backup = SimulatedFileSystem()
+    try await ShippedLog.with(disk, backup: backup) { site in
       try await site.create("jobs", cleanup: .compact, tombstoneRetention: .zero)
       let jobs = try site.log.partition(PartitionID(try TopicName("jobs"), 0))
       try await jobs.append(Record(key: ByteBuffer("deleted"), value: ByteBuffer("old")))
@@ -191,8 +193,8 @@ private func increment(_ number: Int) -> FilePath {
       try await jobs.seal()
       for _ in 0..<2 { try await site.log.compact() }
       #expect(try site.contents == ["jobs-0": ["2 kept"]])
-      try await site.expectNeedOfPoint()
     }
+    try await ShippedLog.with(disk, backup: backup) { try await $0.expectNeedOfPoint() }
   }
 
   @Test("A point is wanted before a restore has to read more than 1,000 increments of a small log")
@@ -383,8 +385,8 @@ private func increment(_ number: Int) -> FilePath {
         with: snapshot.contents(of: folder / file.name, bytesMaximum: 64 << 20))
     }
     try await ShippedLog.with(disk, backup: backup) { site in
-      try await site.append("other", to: "jobs")
-      #expect(try site.contents == ["jobs-0": ["0 early", "1 other"]])
+      try await site.append("late", to: "jobs")
+      #expect(try site.contents == ["jobs-0": ["0 early", "1 late"]])
       #expect(try await site.continuity() == .isSetBack(evidence: "at least 1 record of jobs"))
       let head = try #require(try await site.repository.head()).manifest
       #expect(try LogOutline(of: LogDirectory(of: site.log), comparedWith: head).hasDiverged)

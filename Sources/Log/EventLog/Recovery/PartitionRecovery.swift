@@ -71,6 +71,7 @@ struct PartitionRecovery {
         reason: "ends at \(recovered.end), beyond the largest offset; check the names of its segments")
       return recovered
     }
+    recovered.history.purgedEnd = try PurgedEnd.read(directory, sealedEnd: recovered.segments.last?.base ?? 0)
     try holdBackUncommitted(in: &recovered)
     try findEpochs(of: &recovered)
     try confirmAbortedTransactions(of: &recovered, manifest)
@@ -121,7 +122,6 @@ struct PartitionRecovery {
     let end = min(recovered.end, bounds.reduce(used, max))
     recovered.committedEnd = end
     recovered.uncommittedEnds = ends.filter { $0.marker >= end }
-    recovered.history.purgedEnd = try PurgedEnd.read(directory, sealedEnd: active.base)
     recovered.history.remoteStart = try RemoteStart.load(directory)
   }
 

@@ -102,11 +102,11 @@ package struct RecoveryCompletion {
     if case .isSetBack(let evidence) = Continuity(of: outline, after: head) { return evidence }
     if outline.isRestored(since: head) { return nil }
     let stored = Dictionary(head.partitions.map { ($0.key, $0) }) { first, _ in first }
-    let withNewGaps = try await features.context.loops.pool.perform { [cuts = log.currentCut] in
-      try cuts.filter { cut in try stored[cut.key]?.hasRecords(in: cut.extent().gaps) == true }.map(
+    let repaired = try await features.context.loops.pool.perform { [cuts = log.currentCut] in
+      try cuts.filter { cut in try stored[cut.key]?.hasRecords(lostBy: cut) == true }.map(
         \.partition.id.topic)
     }
-    return (withNewGaps + outline.records(onlyIn: head).keys).filter { !Survey.isBookkeeping($0) }.min().map {
+    return (repaired + outline.records(onlyIn: head).keys).filter { !Survey.isBookkeeping($0) }.min().map {
       "records of \($0)"
     }
   }
@@ -154,7 +154,14 @@ package struct RecoveryCompletion {
 }
 
 extension PartitionCut.Extent {
-  fileprivate func hasRecords(in others: KnownGaps) -> Bool {
-    gaps.union(others.ranges.map { $0.clamped(to: LogOffset(first)..<LogOffset(end)) }) != gaps
+  /// True if these offsets include a gap of a partition, or records before its start that neither retention nor a request has deleted.
+  fileprivate func hasRecords(lostBy cut: PartitionCut) throws -> Bool {
+    let kept = try cut.extent()
+    var lost = kept.gaps.ranges
+    let settings = cut.partition.settings
+    if !settings.expiresEvents && !settings.cleanup.compacts && cut.deletedBefore < kept.first {
+      lost.append(LogOffset(cut.deletedBefore)..<LogOffset(kept.first))
+    }
+    return gaps.union(lost.map { $0.clamped(to: LogOffset(first)..<LogOffset(end)) }) != gaps
   }
 }
