@@ -177,7 +177,8 @@ class FilledNode(FilesNode):
                 self.stop()
             words = re.search("`varve ([^`]+)`", message)[1].split()
             result = self.command(*words, code=None)
-            if "varve recover" in result.stderr:
+            # This node has no backup.
+            if "varve recover" in result.stderr.partition("If you have a backup")[0]:
                 self.recover()
             elif result.returncode:
                 assert result.returncode == BAD_DATA and "repeat the command with --yes" in result.stderr, result.stderr

@@ -117,7 +117,7 @@ def test_principals_that_cannot_be_read_keep_their_names(folder):
     assert "varve.access cannot be read" in health(node)["access"]["reason"]
     node.stop()
     assert "whose revocation is lost" in node.run("log", "repair", "varve.access", "--dry-run").stdout
-    assert "never copy it over a partition" in node.run("log", "repair", "varve.access", code=65).stderr
+    assert "run `varve recover` first" in node.run("log", "repair", "varve.access", code=65).stderr
     node.run("log", "repair", "varve.access", "--yes")
     assert "revoke it again" in node.run("replay", "--projection", "access", "--accept-loss").stderr
 
