@@ -64,7 +64,7 @@ package struct BackupChain: Sendable {
       pending.append(increment)
       return true
     }
-    let increments = pending + [increment]
+    let increments = (pending + [increment]).map(withoutDeletedTopics)
     guard leavesNoHole(increments) else { return false }
     pending = []
     for increment in increments {
@@ -86,6 +86,14 @@ package struct BackupChain: Sendable {
   /// True once an increment shows that the content of all records of this chain has been shipped.
   package func hasAllContent(after increment: Manifest) -> Bool {
     cut.partitions.allSatisfy { increment.contentEnds[$0.key] ?? .max >= $0.end }
+  }
+
+  /// An increment that was written while the point was being made may have a topic that was deleted before the point's cut.
+  private func withoutDeletedTopics(_ increment: Manifest) -> Manifest {
+    guard increment.topicListEnd < cut.topicListEnd else { return increment }
+    var rest = increment
+    rest.partitions.removeAll { records[$0.key] == nil }
+    return rest
   }
 
   private func leavesNoHole(_ increments: [Manifest]) -> Bool {

@@ -231,7 +231,7 @@ extension Partition {
 }
 
 extension Manifest {
-  fileprivate var topicListEnd: Int64 { end(of: LogMoment.Key(RestoredLog.topicListID, 0)) ?? 0 }
+  var topicListEnd: Int64 { end(of: LogMoment.Key(RestoredLog.topicListID, 0)) ?? 0 }
 }
 
 extension RecordBatch {

@@ -231,6 +231,24 @@ private func increment(_ number: Int) -> FilePath {
     }
   }
 
+  @Test("A topic may be deleted between an increment and the cut of a point") func deletionDuringPoint()
+    async throws
+  {
+    try await ShippedLog.with { site in
+      try await site.create("jobs")
+      try await site.append("first", to: "jobs")
+      try await site.makePoint()
+      var session = try await site.connect()
+      try await site.makePoint {
+        try await site.append("second", to: "jobs")
+        try await site.ship(&session)
+        try await site.log.deleteTopic(try TopicName("jobs"))
+      }
+      try await site.ship(&session)
+      #expect(try await site.restored() == site.contents)
+    }
+  }
+
   @Test("Of two leaders that continue the same backup, the second fails") func twoWriters() async throws {
     try await ShippedLog.with { site in
       try await site.create("jobs")
