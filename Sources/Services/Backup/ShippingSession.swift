@@ -219,7 +219,7 @@ package struct ShippingSession {
     async throws -> Int64
   {
     var page = pages.removeValue(forKey: cut.key) ?? ([], start)
-    while hasRoom(until: deadline) {
+    while takesMoreContent(until: deadline) {
       if !page.content.isEmpty {
         page.content = try await add(page.content, until: deadline)
         if page.content.isEmpty { continue } else { break }
@@ -241,7 +241,7 @@ package struct ShippingSession {
     return page.content.first?.offset ?? page.next
   }
 
-  private func hasRoom(until deadline: MonotonicInstant) -> Bool {
+  private func takesMoreContent(until deadline: MonotonicInstant) -> Bool {
     writer.bytes < contentBudget.bytes && writer.manifest.entries.count < Self.itemsMaximum
       && time.monotonic < deadline
   }
@@ -251,10 +251,10 @@ package struct ShippingSession {
     async throws
     -> ArraySlice<NamedContent>
   {
-    var room = contentBudget.bytes - writer.bytes
+    var freeBytes = contentBudget.bytes - writer.bytes
     let fitting = content.prefix { item in
-      defer { room -= item.bytes }
-      return room > 0
+      defer { freeBytes -= item.bytes }
+      return freeBytes > 0
     }
     var rest = content
     try await forEach(Array(fitting), ahead: 8) { item in
@@ -273,7 +273,7 @@ package struct ShippingSession {
         skippedContent = "the \(item.key) cannot be read: \(error)"
       }
       rest.removeFirst()
-      return hasRoom(until: deadline)
+      return takesMoreContent(until: deadline)
     }
     return rest
   }
