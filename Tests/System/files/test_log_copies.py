@@ -387,11 +387,12 @@ def test_an_outdated_copy_does_not_vouch_for_a_backup(folder, mount):
         move(folder, "{}", "away-{}", "d1", "d2")
         # These disks lose their record of the end of the log.
         lose(folder, "d3/log-copy", "d4/log-copy")
-        chunks = node.chunks()
+        # The journal still has the small file, whose chunks are replaced if the file was placed on a disk that is away.
+        unknown = {chunk for chunk in node.chunks() if len(read_chunk(chunk)) > STRIPE // 2}
         node.settings["files.scrub.quick_interval"] = "1s"
         node.start().wait_for_lines("search for orphans finished")
         node.stop()
-        assert set(chunks) <= set(node.chunks())
+        assert unknown and unknown <= set(node.chunks())
 
 
 def restore_after_a_backup(folder, mount, content):
