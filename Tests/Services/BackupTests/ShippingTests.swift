@@ -380,9 +380,8 @@ private func increment(_ number: Int) -> FilePath {
     }
   }
 
-  @Test("One partition that has been set back is noticed after it has grown again") func outgrownPartition()
-    async throws
-  {
+  /// Ships the records "early" and "late" of `jobs`, and puts back some folders of the log as they were between the two.
+  private func putBack(_ folders: String...) async throws -> (SimulatedFileSystem, backup: SimulatedFileSystem) {
     let disk = SimulatedFileSystem()
     let backup = SimulatedFileSystem()
     try await ShippedLog.with(disk, backup: backup) { site in
@@ -396,12 +395,35 @@ private func increment(_ number: Int) -> FilePath {
       try await site.append("late", to: "jobs")
       try await site.ship(&session)
     }
-    let folder = FilePath("/log/jobs-0")
-    for file in try snapshot.list(folder) {
-      try disk.replace(
-        atomically: folder / file.name,
-        with: snapshot.contents(of: folder / file.name, bytesMaximum: 64 << 20))
+    for folder in folders.map({ FilePath("/log") / $0 }) {
+      for file in try snapshot.list(folder) {
+        try disk.replace(
+          atomically: folder / file.name,
+          with: snapshot.contents(of: folder / file.name, bytesMaximum: 64 << 20))
+      }
     }
+    return (disk, backup)
+  }
+
+  @Test("A partition that has been put back takes no records until it has healed") func partitionPutBack()
+    async throws
+  {
+    let (disk, backup) = try await putBack("jobs-0")
+    try await ShippedLog.with(disk, backup: backup) { site in
+      let refusal = await #expect(throws: LogError.self) { try await site.append("instead", to: "jobs") }
+      #expect(refusal?.isDamage == true)
+    }
+    try await ShippedLog.with(disk, backup: backup, heals: true) { site in
+      await site.log.heal()
+      try await site.append("next", to: "jobs")
+      #expect(try site.contents == ["jobs-0": ["0 early", "1 late", "2 next"]])
+      #expect(try await site.continuity() == .continues)
+    }
+  }
+
+  @Test("A partition that has been put back with the moments is noticed after it has grown again")
+  func outgrownPartition() async throws {
+    let (disk, backup) = try await putBack("jobs-0", "varve.moments-0")
     try await ShippedLog.with(disk, backup: backup) { site in
       try await site.append("late", to: "jobs")
       #expect(try site.contents == ["jobs-0": ["0 early", "1 late"]])

@@ -9,6 +9,11 @@ from pathlib import Path
 from .process import ROOT, run
 
 
+def compile_library(folder, name, *options):
+    run(["clang", "-shared", "-fPIC", *options, "-o", library := folder / f"{name}.so", ROOT / f"Tests/System/clients/{name}.c"])
+    return library
+
+
 class Clock:
     """The time of a server that is started with `environment`, and of the clients that the test simulates."""
 
@@ -36,6 +41,8 @@ class Clock:
             # Without this, the library changes the environment, next to which Swift looks for the arguments.
             "FAKETIME_SHARED": "/none /none",
         }
+        if speed > 1:
+            self.environment["LD_PRELOAD"] += f" {compile_library(self.file.parent, 'fast_semaphore')}"
         self.advance(0)
 
     def advance(self, seconds):
@@ -51,8 +58,7 @@ class WrongClock:
     """The wall clock of a server that is started with `environment`. Unlike `Clock`, it lets no time pass."""
 
     def __init__(self, folder, is_stopped=False):
-        self.file, library = folder / "wall-clock", folder / "wall_clock.so"
-        run(["clang", "-shared", "-fPIC", *["-DSTOPPED"] * is_stopped, "-o", library, ROOT / "Tests/System/clients/wall_clock.c"])
+        self.file, library = folder / "wall-clock", compile_library(folder, "wall_clock", *["-DSTOPPED"] * is_stopped)
         self.file.write_bytes(bytes(8))
         self.environment = {"LD_PRELOAD": library, "WALL_CLOCK_FILE": self.file}
 

@@ -100,7 +100,11 @@ def test_a_recovery_reads_all_records_and_reports_those_that_are_missing(node):
     node.run("log", "append", "jobs", "last")
     shutil.rmtree(node.data / "log/jobs-0")
     (node.folder / "old").rename(node.data / "log/jobs-0")
-    assert "jobs-0 has lost its last 2 records" in recover(node, code=DATA_LOST).stderr
+    assert "jobs-0 is damaged" in node.run("log", "append", "jobs", "instead", code=BAD_DATA).stderr
+    assert "jobs-0 is damaged" in recover(node, code=DATA_LOST).stderr
+    node.run("log", "repair", "jobs", "--yes")
+    node.run("log", "append", "jobs", "instead")
+    assert values(node, "jobs") == ["early", "instead"]
 
 
 def test_disks_that_were_restored_to_a_moment_overrule_the_backup(node):

@@ -86,16 +86,18 @@ public struct Hold: Sendable {
 
 extension EventLog {
   /// Runs `body` while neither retention nor compaction changes a segment.
-  public func withoutMaintenance<Output>(_ body: () async throws -> Output) async rethrows -> Output {
+  public func withoutMaintenance<Output>(_ body: () async throws -> Output) async throws -> Output {
     try await Hold.during([shared.maintenanceHold]) {
-      // An empty job on the scheduler waits for the maintenance that is already running.
-      await suspend { (waiter: Waiter<Void>) in
-        shared.scheduler.submitLong {
-          waiter.resume(returning: ())
-        } orElse: {
-          waiter.resume(returning: ())
-        }
+      // An empty job on the scheduler waits for the maintenance that is already running. That may take minutes, so the wait is one
+      // that a cancellation ends.
+      let turn = AsyncStream.makeStream(of: Never.self)
+      shared.scheduler.submitLong {
+        turn.continuation.finish()
+      } orElse: {
+        turn.continuation.finish()
       }
+      for await _ in turn.stream {}
+      try Task.checkCancellation()
       return try await body()
     }
   }

@@ -126,18 +126,21 @@ extension EventLog {
     }
   }
 
-  /// The partitions that end before the last recorded cut, as after an older copy of a directory was put back. A loss that has begun a
-  /// timeline is known already, and does not count.
-  public func partitionsBehindLastMoment() async throws(LogError) -> [(partition: PartitionID, records: Int)]
-  {
-    if hasTopic(.moments), try topic(.moments).partitions[0].damage != nil { return [] }
-    guard let moment = try await withMoments({ $0.latest }) else { return [] }
-    return topics.filter { $0.timeline.beganAt < moment.time && !$0.name.isJournal }.flatMap(\.partitions)
-      .compactMap {
-        let records = Int(
-          moment.ends[LogMoment.Key($0.topicID, $0.id.index), default: 0] - $0.extent().end.value)
-        return records > 0 && $0.damage == nil ? ($0.id, records) : nil
+  /// Stops the partitions that end before the last recorded cut, as after an older copy of a directory was put back. Their missing
+  /// records count as damage, which healing or a repair ends. In a cluster, the other nodes show such a loss.
+  func stopPartitionsBehindLastMoment() async throws(LogError) {
+    guard let moment = try await withMoments({ $0.latest }) else { return }
+    let marks = TopicTimelineMarks(in: path, files: shared.files)
+    let marked = try await shared.pool.perform { () throws(LogError) in try marks.topics() }
+    if marked.contains(TopicName.metadata.text) { return }
+    for topic in topics where !topic.name.isJournal {
+      // A loss that begins a timeline is known already.
+      if marked.contains(topic.name.text) || topic.timeline.beganAt >= moment.time { continue }
+      for partition in topic.partitions where partition.status == .open {
+        let end = moment.ends[LogMoment.Key(topic.id, partition.id.index), default: 0]
+        if partition.extent().end.value < end { try await partition.noteLoss(before: end) }
       }
+    }
   }
 
   /// Replaces all recorded cuts.

@@ -136,6 +136,10 @@ public final class EventLog: Sendable {
         logger.warning("storing a change of a topic failed", ["cause": .error(error)])
       }
     }
+    do throws(LogError) { try await log.stopPartitionsBehindLastMoment() } catch {
+      // Damaged moments are reported by themselves, and must not keep the other topics from opening.
+      logger.warning("comparing the log with its last moment failed", ["cause": .error(error)])
+    }
     if configuration.opensTopics { try await log.beginMarkedTimelinesOrClose() }
     await log.rewindConsumers()
     return log

@@ -144,7 +144,6 @@ extension ReplicationAPI.Status {
   }
 
   var text: String {
-    let spareNodes = survivesLossOfAnyTwo == true ? "any two nodes" : "any one node"
     let fatal = nodes.filter { $0.connected && !survivesLossOf.contains($0.name) }.map(\.name)
     let survival =
       survivesLossOf.isEmpty

@@ -183,6 +183,7 @@ package enum ReplicationAPI {
     package let survivesLossOf: [String]
     /// The same holds for any two of the connected nodes together; nil without a leader.
     package let survivesLossOfAnyTwo: Bool?
+    package var spareNodes: String { survivesLossOfAnyTwo == true ? "any two nodes" : "any one node" }
     /// The failure domains whose loss, with all their nodes, would stop writes; nil if no node has one.
     package let neededFailureDomains: [String]?
     /// The losses that the files would survive now; nil without a file system or a leader.

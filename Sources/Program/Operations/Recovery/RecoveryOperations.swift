@@ -89,9 +89,6 @@ package struct RecoveryCompletion {
       "the damaged records of \($0)"
     }
     report.lost += log.partitions.compactMap { $0.damage?.description }
-    report.lost += try await log.partitionsBehindLastMoment().map {
-      "\($0.partition) has lost its last \($0.records.counted("record")), which the node had acknowledged"
-    }
     guard let head = source?.last, let evidence = try await lack(of: log, against: head) else { return }
     report.lost.append("the backup has \(evidence) that the log lacks; --from-backup restores them")
   }

@@ -158,8 +158,7 @@ enum ClusterPage {
     if status.leader == nil { return "takes no writes through this node until it has a leader." }
     var needed = status.nodes.filter { $0.connected && !status.survivesLossOf.contains($0.name) }.map(\.name)
     needed += (status.neededFailureDomains ?? []).map { "the failure domain \($0)" }
-    let spareNodes = status.survivesLossOfAnyTwo == true ? "any two nodes" : "any one node"
-    if needed.isEmpty { return "survives the loss of \(spareNodes), with every acknowledged record." }
+    if needed.isEmpty { return "survives the loss of \(status.spareNodes), with every acknowledged record." }
     return "takes no more writes if \(needed.joined(separator: " or ")) fails."
   }
 
