@@ -42,7 +42,7 @@ class Clock:
             "FAKETIME_SHARED": "/none /none",
         }
         if speed > 1:
-            self.environment["LD_PRELOAD"] += f" {compile_library(self.file.parent, 'fast_semaphore')}"
+            self.environment["LD_PRELOAD"] += f" {compile_library(self.file.parent, 'fast_semaphore', f'-DSPEED={speed}')}"
         self.advance(0)
 
     def advance(self, seconds):
