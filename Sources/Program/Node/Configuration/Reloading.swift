@@ -240,6 +240,7 @@ extension NodeConfiguration {
     secrets["canal.mysql.password"] = canal.mysql.password
     secrets["event_log.kafka.password"] = eventLog.kafka.cluster.password
     secrets["projections.postgres.connection"] = projections.postgres.connection
+    secrets["projections.postgres.reading_connection"] = projections.postgres.readingConnection
     secrets["sync.federation.previous_token_secret"] = sync.federation.previousTokenSecret
     secrets["sync.federation.token_secret"] = sync.federation.tokenSecret
     secrets["sync.blobs.secret_key"] = sync.blobs.secretKey
@@ -265,8 +266,9 @@ extension NodeConfiguration {
   fileprivate func fixedPartsOfSecrets() throws -> [String: String] {
     var parts: [String: String] = [:]
     parts["bangumi.redis"] = try bangumi.redis.map { try RedisServer($0, name: "bangumi.redis").target }
-    parts["projections.postgres.connection"] = try projections.postgres.connection.map {
-      try PostgresSettings($0.reveal()).target
+    let postgres = projections.postgres
+    for (key, secret) in [("connection", postgres.connection), ("reading_connection", postgres.readingConnection)] {
+      parts["projections.postgres.\(key)"] = try secret.map { try PostgresSettings($0.reveal()).target }
     }
     parts["cluster.bootstrap.secret"] = cluster.bootstrap.secret?.reveal()
     parts["sync.identity_key"] = sync.identityKey?.reveal()

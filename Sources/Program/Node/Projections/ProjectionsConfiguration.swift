@@ -92,6 +92,7 @@ package struct ProjectionsConfiguration: ConfigurationSection {
 /// The PostgreSQL database for read models.
 package struct PostgresConfiguration: ConfigurationSection {
   package var connection: Secret?
+  package var readingConnection: Secret?
   package var schema = "varve"
   package var connectionsMaximum = 8
   package var statementTimeout = Duration.seconds(30)
@@ -105,6 +106,10 @@ package struct PostgresConfiguration: ConfigurationSection {
       "Connection string of libpq: postgres://user:password@host:port/database, or host=… user=… dbname=…. The parameters sslmode, sslrootcert and connect_timeout belong here too."
     )
     section.key(
+      "reading_connection", \.readingConnection, .secret(bytes: 1...4096),
+      "Connection string of a pooler in front of the same server, such as PgBouncer with transaction pooling. The queries of clients then go through the pooler."
+    )
+    section.key(
       "schema", \.schema, .readModelSchema,
       "Schema that lists the projections. Its name is also the prefix of the schemas with their tables. Nodes of one cluster share the schema; unrelated nodes need different schemas."
     )
@@ -113,7 +118,7 @@ package struct PostgresConfiguration: ConfigurationSection {
       "Existing role that is granted the right to read the published views of all projections.")
     section.key(
       "connections_maximum", \.connectionsMaximum, .integer(1...1000),
-      "Maximum number of connections for reading, per projection. Each projection has one more connection for writing."
+      "Maximum number of connections for the queries of clients, for all projections together."
     )
     section.key(
       "statement_timeout", \.statementTimeout, .duration(.milliseconds(100) ... .seconds(3600)),
@@ -123,6 +128,7 @@ package struct PostgresConfiguration: ConfigurationSection {
   package func settings(for connection: Secret) throws(DatabaseError) -> PostgresSettings {
     var settings = try PostgresSettings(connection.reveal())
     settings.passwordSource = connection
+    if let readingConnection { try settings.readThroughPooler(at: readingConnection) }
     settings.schema = schema
     settings.readerRole = readerRole
     settings.readersMaximum = connectionsMaximum
@@ -160,7 +166,7 @@ extension ReadModelStorage {
       self = .schemas(settings)
     } catch {
       throw CommandFailure(
-        .configuration, error.description, hint: "see the key projections.postgres.connection")
+        .configuration, error.description, hint: "see the connection strings in projections.postgres")
     }
   }
 }

@@ -130,11 +130,17 @@ final class OpenGeneration: Sendable {
     return positions
   }
 
+  private func storedPositions(notBefore known: TablesState) async throws(DatabaseError) -> Positions {
+    try await store.inspect { tables throws(DatabaseError) in
+      try await Self.positions(in: tables, notBefore: known)
+    }
+  }
+
   /// Learns how far the leader has brought the tables. Returns true if they have moved.
   func observePositions() async throws -> Bool {
     let known = state
     var new = known
-    new.positions = try await store.change { try await Self.positions(in: $0.reader, notBefore: known) }
+    new.positions = try await storedPositions(notBefore: known)
     if new.positions == known.positions { return false }
     new.failure = nil
     try await recordObserved(new)
@@ -147,17 +153,17 @@ final class OpenGeneration: Sendable {
     guard new.positions != known, !declaration.schema.queries.isEmpty else { return try recordCommit(new) }
     try recordCommit(
       new,
-      writing: try await store.change {
-        try await SharedTags.load(from: known, to: new.positions, in: $0.reader)
+      writing: try await store.inspect { tables throws(DatabaseError) in
+        try await SharedTags.load(from: known, to: new.positions, in: tables)
       })
   }
 
   func hasLostCommits() async throws -> Bool {
     let known = state
     do {
-      _ = try await store.change { try await Self.positions(in: $0.reader, notBefore: known) }
+      _ = try await storedPositions(notBefore: known)
       return false
-    } catch let error as DatabaseError where error == .lostCommits(of: generation.projection) {
+    } catch  where error == .lostCommits(of: generation.projection) {
       return true
     }
   }

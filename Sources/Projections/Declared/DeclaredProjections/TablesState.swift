@@ -178,9 +178,8 @@ extension Tables {
 }
 
 extension Store {
-  /// Reads the state with the writing connection, for which the queries of clients do not compete.
   func state() async throws -> TablesState {
-    guard let state = try await change({ try await TablesState.read(from: $0.reader) }) else {
+    guard let state = try await inspect(TablesState.read(from:)) else {
       throw DatabaseError.damaged(target: "varve_state", findings: ["the declaration is missing"])
     }
     return state

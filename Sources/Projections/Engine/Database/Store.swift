@@ -93,11 +93,18 @@ public final class Store: Sendable {
   ) async throws(DatabaseError) -> Output {
     switch backend {
     case .sqlite(let backend): try await backend.read(isBrief: isBrief, body)
-    case .postgres(let backend): try await backend.read(body)
-    case .memory:
-      try await loop.run { [self] () throws(DatabaseError) in
-        try await write { tables throws(DatabaseError) in try await body(tables.reader) }
-      }
+    case .postgres(let backend): try await backend.read(from: \.forClients, body)
+    case .memory: try await inspect(body)
+    }
+  }
+
+  /// Like `read`, for the node's own brief reads, with which the queries of clients do not compete.
+  public func inspect<Output: Sendable>(
+    _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
+  ) async throws(DatabaseError) -> Output {
+    if case .postgres(let backend) = backend { return try await backend.read(from: \.forNode, body) }
+    return try await loop.run { [self] () throws(DatabaseError) in
+      try await write { tables throws(DatabaseError) in try await body(tables.reader) }
     }
   }
 
@@ -123,28 +130,20 @@ public final class Store: Sendable {
   ///
   /// - Parameter process: a positive number that distinguishes the caller from the other clients of the server.
   public func showUse(by process: Int32) async throws(DatabaseError) {
-    guard case .postgres(let backend) = backend else { return }
-    _ = try await backend.readers.withConnection { connection throws(DatabaseError) in
-      try await connection.query(
-        "SELECT 1::bigint FROM pg_advisory_lock_shared(hashtext(current_schema()), $1::int)",
-        [.integer(Int64(process))]
-      ).count
-    }
+    _ = try await countRows(
+      of: "SELECT 1::bigint FROM pg_advisory_lock_shared(hashtext(current_schema()), $1::int)",
+      [.integer(Int64(process))])
   }
 
   /// True if another process has recently called `showUse` on the schema. A lock alone proves nothing, since
   /// the server may keep the connection of a lost machine for hours.
   public func hasOtherUser(than process: Int32) async throws(DatabaseError) -> Bool {
-    guard case .postgres(let backend) = backend else { return false }
-    return try await backend.readers.withConnection { connection throws(DatabaseError) in
-      try await !connection.query(
-        """
+    try await countRows(
+      of: """
         SELECT pid::bigint FROM pg_locks JOIN pg_stat_activity USING (pid)
         WHERE locktype = 'advisory' AND objsubid = 2 AND classid = hashtext(current_schema())::oid AND objid::bigint <> $1
           AND datname = current_database() AND state_change > clock_timestamp() - interval '10 seconds'
-        """, [.integer(Int64(process))]
-      ).isEmpty
-    }
+        """, [.integer(Int64(process))]) > 0
   }
 
   /// Ends the connections of processes that have written to a table, and that keep other connections waiting
@@ -152,17 +151,23 @@ public final class Store: Sendable {
   ///
   /// PostgreSQL's own timeout for idle transactions does not run in the middle of a pipeline.
   public func endSilentWriters(of table: String, after silence: Duration) async throws(DatabaseError) -> Int {
-    guard case .postgres(let backend) = backend else { return 0 }
-    return try await backend.readers.withConnection { connection throws(DatabaseError) in
-      try await connection.query(
-        """
+    try await countRows(
+      of: """
         SELECT pg_terminate_backend(pid)::int::bigint FROM pg_stat_activity
         WHERE datname = current_database() AND backend_xid IS NOT NULL AND wait_event_type = 'Client'
           AND query_start < clock_timestamp() - $2::bigint * interval '1 millisecond'
           AND pid IN (SELECT unnest(pg_blocking_pids(pid)) FROM pg_stat_activity WHERE wait_event_type = 'Lock')
           AND pid IN (SELECT pid FROM pg_locks WHERE relation = $1::text::regclass AND mode = 'RowExclusiveLock')
-        """, [.text(table), .integer(Int64(silence / .milliseconds(1)))]
-      ).count
+        """, [.text(table), .integer(Int64(silence / .milliseconds(1)))])
+  }
+
+  /// Runs a query about the PostgreSQL server. With SQLite it returns zero.
+  private func countRows(of sql: String, _ parameters: [SQLValue]) async throws(DatabaseError) -> Int {
+    guard isPostgres else { return 0 }
+    return try await inspect { tables throws(DatabaseError) in
+      var count = 0
+      try await tables.stream(DialectSQL(sqlite: "", postgres: sql), parameters) { _ in count += 1 }
+      return count
     }
   }
 
@@ -170,7 +175,7 @@ public final class Store: Sendable {
   public func close() async throws(DatabaseError) {
     switch backend {
     case .sqlite(let backend): try await backend.close(on: loop)
-    case .postgres(let backend): await backend.close(on: loop)
+    case .postgres(let backend): await backend.close()
     case .memory(let connection): try await loop.run { () throws(DatabaseError) in try connection.close() }
     }
   }
@@ -213,15 +218,25 @@ extension Store {
 }
 
 extension Store {
+  /// Creates the store of a schema without connecting.
+  public convenience init(postgres settings: PostgresSettings, on loop: EventLoop, readers: PostgresReaders?) {
+    self.init(.postgres(PostgresBackend(settings, on: loop, readers: readers)), loop: loop)
+  }
+
   /// Opens the schema in `settings`, and creates it if it is missing.
   ///
-  /// - Parameter loop: the event loop of the connections.
+  /// - Parameters:
+  ///   - loop: the event loop of the writing connection.
+  ///   - readers: the node's connections for reading; nil for a store with connections of its own.
   public static func openPostgres(
-    _ settings: PostgresSettings, on loop: EventLoop
+    _ settings: PostgresSettings, on loop: EventLoop, readers: PostgresReaders? = nil
   ) async throws(DatabaseError) -> Store {
     guard let schema = settings.schema else {
       throw .cannotOpen(target: settings.target, reason: "the settings have no schema")
     }
+    let store = Store(postgres: settings, on: loop, readers: readers)
+    let lookup = "SELECT 1::bigint FROM pg_namespace WHERE nspname = $1"
+    if readers != nil, try await store.countRows(of: lookup, [.text(schema)]) > 0 { return store }
     try await loop.run { () throws(DatabaseError) in
       let connection = try await PostgresConnection.connect(settings, on: loop)
       defer { connection.close() }
@@ -232,7 +247,7 @@ extension Store {
           CREATE SCHEMA IF NOT EXISTS \(Self.quoted(schema, by: "\""))
           """)
     }
-    return Store(.postgres(PostgresBackend(settings, on: loop)), loop: loop)
+    return store
   }
 
   /// Drops the schema in `settings`, with its tables. Throws `.dependents` if a user's view needs them.
@@ -293,7 +308,7 @@ public final class ReadOnlyStore: Sendable {
     try await loop.run { () throws(DatabaseError) in
       try await PostgresConnection.connect(settings, on: loop).close()
     }
-    backend = .postgres(PostgresPool(readersOf: settings, on: loop))
+    backend = .postgres(PostgresPool(of: settings.readersMaximum, readingWith: settings, on: loop))
   }
 
   /// Runs `body` on a snapshot of the tables, like `Store.read`.
@@ -305,7 +320,10 @@ public final class ReadOnlyStore: Sendable {
       try await readers.read(isBrief: isBrief) { connection throws(DatabaseError) in
         try await body(TableReader(session: .sqlite(connection)))
       }
-    case .postgres(let pool): try await pool.read(body)
+    case .postgres(let pool):
+      try await pool.withConnection { connection throws(DatabaseError) in
+        try await connection.read(with: pool.settings, body)
+      }
     }
   }
 
@@ -418,27 +436,44 @@ final class SQLiteBackend: Sendable {
   }
 }
 
-/// The connections of a store in a PostgreSQL schema: one for writing, and a pool for reading, on the store's
-/// event loop. A lost connection fails its transaction; the next transaction reconnects.
+/// The connections of a store in a PostgreSQL schema. The writing connection is the store's own, and exists from the first transaction
+/// on. A lost connection fails its transaction; the next transaction reconnects.
 final class PostgresBackend: Sendable {
   /// The writing connection, if connected.
   private final class Slot {
     var connection: PostgresConnection?
   }
 
+  /// The reads of a store, for which `close` waits.
+  private final class Reads {
+    var count = 0
+    var isClosed = false
+    var closers: [Waiter<Void>] = []
+  }
+
   private let settings: PostgresSettings
+  private let loop: EventLoop
   /// Used on the store's loop, by one transaction at a time.
   private let writer = ThreadConfined(Slot())
-  let readers: PostgresPool
+  private let readers: PostgresReaders
+  private let ownsReaders: Bool
+  /// Used on the loop of the readers.
+  private let reads: ThreadConfined<Reads>
 
-  init(_ settings: PostgresSettings, on loop: EventLoop) {
+  init(_ settings: PostgresSettings, on loop: EventLoop, readers: PostgresReaders?) {
     self.settings = settings
-    readers = PostgresPool(readersOf: settings, on: loop)
+    self.loop = loop
+    self.readers = readers ?? PostgresReaders(settings, on: loop)
+    ownsReaders = readers == nil
+    reads = ThreadConfined(Reads())
   }
 
   init(sharingReadersOf other: PostgresBackend) {
     settings = other.settings
+    loop = other.loop
     readers = other.readers
+    ownsReaders = false
+    reads = other.reads
   }
 
   func begin() async throws(DatabaseError) -> Tables {
@@ -451,44 +486,43 @@ final class PostgresBackend: Sendable {
     let slot = writer.value
     if let connection = slot.connection, connection.isAlive { return connection }
     disconnectWriter()
-    let connection = try await PostgresConnection.connect(settings, on: readers.loop)
+    let connection = try await PostgresConnection.connect(settings, on: loop)
     slot.connection = connection
     return connection
   }
 
   func read<Output: Sendable>(
+    from pool: KeyPath<PostgresReaders, PostgresPool>,
     _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(DatabaseError) -> Output {
-    try await readers.read(body)
+    try await readers[keyPath: pool].withConnection { connection throws(DatabaseError) in
+      try await self.read(on: connection, body)
+    }
   }
 
-  func close(on loop: EventLoop) async {
-    await readers.shutdown()
+  private func read<Output: Sendable>(
+    on connection: PostgresConnection, _ body: (TableReader) async throws(DatabaseError) -> Output
+  ) async throws(DatabaseError) -> Output {
+    let reads = reads.value
+    if reads.isClosed { throw .closed }
+    reads.count += 1
+    defer {
+      reads.count -= 1
+      while reads.count == 0, let closer = reads.closers.popLast() { closer.resume() }
+    }
+    return try await connection.read(with: settings, body)
+  }
+
+  func close() async {
+    await readers.forNode.loop.run { [reads] in
+      reads.value.isClosed = true
+      if reads.value.count > 0 { await suspend { reads.value.closers.append($0) } }
+    }
+    if ownsReaders { await readers.close() }
     await loop.run { [self] in disconnectWriter() }
   }
 
   func disconnectWriter() { writer.value.connection.take()?.close() }
-}
-
-extension PostgresPool {
-  /// The connections that a store reads with.
-  convenience init(readersOf settings: PostgresSettings, on loop: EventLoop) {
-    var limits = PostgresPoolStateMachine.Limits()
-    limits.connectionsMaximum = settings.readersMaximum
-    self.init(settings, limits: limits, on: loop)
-  }
-
-  /// Runs `body` on a snapshot of the tables.
-  func read<Output: Sendable>(
-    _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
-  ) async throws(DatabaseError) -> Output {
-    try await withConnection { connection throws(DatabaseError) in
-      try connection.begin(.read)
-      let output = try await body(TableReader(session: .postgres(connection)))
-      if !connection.isAbandoned { try await connection.commit() }
-      return output
-    }
-  }
 }
 
 extension TableReader {

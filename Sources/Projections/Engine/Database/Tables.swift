@@ -1,3 +1,5 @@
+public import Core
+
 /// The connection of a transaction.
 enum Session {
   case sqlite(SQLiteConnection)
@@ -143,6 +145,32 @@ extension TableReader {
   ) async throws(DatabaseError) {
     let postgres = if case .postgres = session { try Tables.translated(sql) } else { "" }
     try await stream(DialectSQL(sqlite: sql, postgres: postgres), parameters, each: row)
+  }
+
+  /// Looks up many keys, which takes one round trip in PostgreSQL. Returns the first row for each key that has a row.
+  ///
+  /// - Parameter sql: a query in the common dialect whose only parameter is the key.
+  public func lookUp<Row>(
+    _ keys: Set<ByteBuffer>, with sql: StaticString, row: (inout SQLRow) throws(DatabaseError) -> Row
+  ) async throws(DatabaseError) -> [ByteBuffer: Row] {
+    var found: [ByteBuffer: Row] = [:]
+    guard case .postgres = session, keys.count > 1 else {
+      for key in keys { found[key] = try await first(sql, key, row: row) }
+      return found
+    }
+    let keys = Array(keys)
+    let inner = try Tables.translated(sql.description).replacing("$1", with: "decode(keys.hex, 'hex')")
+    let outer = """
+      SELECT keys.place, found.* FROM unnest(string_to_array($1, ',')) WITH ORDINALITY AS keys (hex, place),
+      LATERAL (\(inner)) AS found
+      """
+    let text = keys.map { Hex.encode($0.readable) }.joined(separator: ",")
+    try await stream(DialectSQL(sqlite: "", postgres: outer), [.text(text)]) { values throws(DatabaseError) in
+      var reader = SQLRow(values, of: sql)
+      let key = keys[try reader.take(Int.self) - 1]
+      if found[key] == nil { found[key] = try row(&reader) }
+    }
+    return found
   }
 
   /// Streams the rows of a trusted query.

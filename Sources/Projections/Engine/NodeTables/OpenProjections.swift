@@ -109,7 +109,10 @@ package final class OpenProjections: Sendable {
           "\(status.projection), \(status.partition): catching up, \(status.backlog.counted("event")) left")
       }
     }
-    return reasons.isEmpty ? .ready : .notReady(reason: reasons.joined(separator: "; "))
+    guard reasons.isEmpty else { return .notReady(reason: reasons.joined(separator: "; ")) }
+    return engine.readModels.connectionFailure.map {
+      .degraded(reason: "the node gets no further connection to its database: \($0)")
+    } ?? .ready
   }
 
   package static func describe(unavailability error: any Error) -> String {

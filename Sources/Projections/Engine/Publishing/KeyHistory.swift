@@ -20,11 +20,20 @@ package struct KeyHistory: Hashable, Sendable {
 
   /// The version of the last event; 0 if the key has no events.
   package func version(in tables: TableReader) async throws(DatabaseError) -> Int64 {
-    try await tables.first(
-      "SELECT version FROM varve_events WHERE event_key = ?1 ORDER BY version DESC LIMIT 1", key
-    ) {
-      row throws(DatabaseError) in try row.take(Int64.self)
-    } ?? 0
+    try await Self.versions(of: [self], in: tables)[self] ?? 0
+  }
+
+  /// The versions of the last events of those keys that have events.
+  package static func versions(of histories: [KeyHistory], in tables: TableReader)
+    async throws(DatabaseError) -> [KeyHistory: Int64]
+  {
+    let found = try await tables.lookUp(
+      Set(histories.map(\.key)),
+      with: "SELECT version FROM varve_events WHERE event_key = ?1 ORDER BY version DESC LIMIT 1"
+    ) { row throws(DatabaseError) in try row.take(Int64.self) }
+    var versions: [KeyHistory: Int64] = [:]
+    for history in histories { versions[history] = found[history.key] }
+    return versions
   }
 
   package func events(after version: Int64, limit: Int, in tables: TableReader) async throws(DatabaseError)

@@ -45,6 +45,8 @@ struct AppendDraft {
   let time: Int64
   private var versions: [KeyHistory: Int64] = [:]
   private var receipts: [String: (receipt: Receipt, end: Int)] = [:]
+  /// The receipts of earlier rounds.
+  private var storedReceipts: [ByteBuffer: EngineTables.StoredReply] = [:]
 
   init(
     _ partition: PartitionID, _ input: EventInput, at time: Int64, erased: [String: Int64],
@@ -97,11 +99,20 @@ struct AppendDraft {
       RecordHeader(key: EventInput.digestHeader, value: digest.bytes))
   }
 
-  /// Adds the records of a request, unless the request is a retry or expects other versions.
+  /// Reads the receipts and the versions that the requests need, which takes at most two round trips for a whole round.
   ///
-  /// - Parameter tables: they have all earlier requests, except for those of this draft.
-  mutating func add(_ pending: PendingAppend, reading tables: TableReader) async throws(DatabaseError) {
-    if let receipt = pending.receipt, let verdict = try await repetition(of: receipt, in: tables) {
+  /// - Parameter tables: they have all earlier rounds.
+  mutating func prepare(for requests: [PendingAppend], reading tables: TableReader) async throws(DatabaseError) {
+    let ids = Set(requests.compactMap(\.receipt).map { ByteBuffer($0.id) })
+    storedReceipts = try await EngineTables.storedReplies(to: ids, tables)
+    guard input.isGuarded else { return }
+    let keys = requests.flatMap(\.request.events).map { KeyHistory(of: $0.key) }
+    versions = try await KeyHistory.versions(of: keys, in: tables)
+  }
+
+  /// Adds the records of a prepared request, unless the request is a retry or expects other versions.
+  mutating func add(_ pending: PendingAppend) {
+    if let receipt = pending.receipt, let verdict = repetition(of: receipt) {
       return verdicts.append(verdict)
     }
     let request = pending.request
@@ -117,8 +128,7 @@ struct AppendDraft {
     var numbers: [Int64] = []
     for (index, event) in request.events.enumerated() where input.isGuarded {
       let key = KeyHistory(of: event.key)
-      let version =
-        if let known = reached[key] ?? versions[key] { known } else { try await key.version(in: tables) }
+      let version = reached[key] ?? versions[key] ?? 0
       if let expected = event.version, expected != version {
         guard request.endUser != nil else {
           return refuse(
@@ -170,8 +180,7 @@ struct AppendDraft {
     return nil
   }
 
-  private func repetition(of receipt: Receipt, in tables: TableReader) async throws(DatabaseError) -> Verdict?
-  {
+  private func repetition(of receipt: Receipt) -> Verdict? {
     if let expiry = erased[receipt.id], time <= expiry {
       return .settled(.refused(.init(.erased, "the events were appended earlier, and have been erased")))
     }
@@ -180,7 +189,7 @@ struct AppendDraft {
       return earlier.content == receipt.content
         ? .accepted(end: end, versions: earlier.versions, isRepeated: true) : reuse
     }
-    guard let stored = try await EngineTables.storedReply(ByteBuffer(receipt.id), tables) else { return nil }
+    guard let stored = storedReceipts[ByteBuffer(receipt.id)] else { return nil }
     guard let (earlier, decided) = Receipt.parse(stored: stored.reply), earlier.content == receipt.content
     else {
       return reuse

@@ -87,8 +87,9 @@ final class Appender: @unchecked Sendable {
         var draft = empty
         try await applier.store.write(orThrow: { $0 as any Error }) { tables in
           if applier.store.isPostgres { try await applier.requireKnownPositions(tables) }
-          for request in requests { try await draft.add(request, reading: tables.reader) }
+          try await draft.prepare(for: requests, reading: tables.reader)
         }
+        for request in requests { draft.add(request) }
         outcomes = try await append(draft, at: nil)
       }
     } catch let error as Unconfirmed {

@@ -57,7 +57,8 @@ final class Guard {
     draft: AppendDraft, events: DecodedEvents
   ) {
     var accepted = (draft: empty, events: DecodedEvents())
-    var tried = (draft: empty, events: DecodedEvents())
+    try await accepted.draft.prepare(for: requests, reading: tables.reader)
+    var tried = accepted
 
     do {
       try await runner.writer.write(to: tables) { () throws(DatabaseError) in
@@ -69,7 +70,7 @@ final class Guard {
             if let refusal = refusals[index] {
               tried.draft.refuse(refusal)
             } else {
-              try await tried.draft.add(requests[index], reading: tables.reader)
+              tried.draft.add(requests[index])
             }
           }
           if let refused = try await run(&tried, in: tables) {

@@ -39,7 +39,7 @@ final class PostgresConnection {
     case serializable
   }
 
-  let settings: PostgresSettings
+  var settings: PostgresSettings
   let target: String
   let handle: PostgresHandle
   var statements: PostgresStatementCache
@@ -87,7 +87,10 @@ final class PostgresConnection {
     let handle = try await PostgresHandle.connect(settings, on: loop)
     let connection = PostgresConnection(handle, settings)
     do {
-      try await connection.setSession()
+      if settings.keepsSession {
+        try connection.sendSession()
+        try await connection.drain()
+      }
       try await settings.fence?.admit(connection)
       return connection
     } catch {
@@ -169,12 +172,22 @@ final class PostgresConnection {
       throw parameterError(error, text)
     }
     try sendBegin()
-    let key = PostgresStatementCache.Key(text)
+    let name = settings.preparedMaximum > 0 ? try sendPrepared(text, values) : try sendUnnamed(text, values)
+    pendingReplies.append(
+      isQuery ? .query(name: name) : .statement(name: name), text, bytes: parameters.byteCount)
+    needsSync = true
+    sentSinceFlush += 1
+    // Requesting replies early spares later callers the wait.
+    if sentSinceFlush * 4 >= settings.pipeline.statementsMaximum { try requestReplies() }
+  }
+
+  /// Returns the name of the statement.
+  private func sendPrepared(_ text: PostgresText, _ values: [SQLValue]) throws(DatabaseError) -> UInt32 {
+    let key = PostgresStatementCache.Key(text, in: settings.keepsSession ? nil : settings.schema)
     let name: UInt32
     if let known = statements.name(of: key, for: values) {
       name = known
     } else {
-      if text.text.utf8.contains(0) { throw .zeroInText(sql: "a statement") }
       name = try prepare(text, key, values)
     }
     let sent = withStatementName(name) {
@@ -183,12 +196,16 @@ final class PostgresConnection {
         parameters.formats, 1)
     }
     try checkSent(sent)
-    pendingReplies.append(
-      isQuery ? .query(name: name) : .statement(name: name), text, bytes: parameters.byteCount)
-    needsSync = true
-    sentSinceFlush += 1
-    // Requesting replies early spares later callers the wait.
-    if sentSinceFlush * 4 >= settings.pipeline.statementsMaximum { try requestReplies() }
+    return name
+  }
+
+  /// Returns zero, which no prepared statement has as its name.
+  private func sendUnnamed(_ text: PostgresText, _ values: [SQLValue]) throws(DatabaseError) -> UInt32 {
+    let sent = PQsendQueryParams(
+      handle.connection, try text.translated, Int32(values.count), values.map(PostgresType.of),
+      parameters.addresses, parameters.lengths, parameters.formats, 1)
+    try checkSent(sent)
+    return 0
   }
 
   private func parameterError(_ error: PostgresParameters.EncodingError, _ text: PostgresText)
@@ -629,7 +646,7 @@ struct PendingReplies {
     case statement(name: UInt32)
     /// A statement whose rows the caller reads.
     case query(name: UInt32)
-    /// The `set_config` calls of a new session.
+    /// The `set_config` calls of a new session or transaction.
     case session
     /// A pipeline synchronization point.
     case sync
@@ -706,6 +723,7 @@ extension PostgresConnection {
     try sendSync()
     transaction = .open
     try sendPlain(Self.begin(mode), .begin)
+    if !settings.keepsSession { try sendSession() }
   }
 
   private static func begin(_ mode: Mode) -> String {
@@ -835,7 +853,9 @@ extension PostgresConnection {
 
   // MARK: The session
 
-  private func setSession() async throws(DatabaseError) {
+  /// Sends the schema and the timeouts, for the whole session or for the current transaction.
+  private func sendSession() throws(DatabaseError) {
+    let isLocal = !settings.keepsSession
     var values: [(String, String)] = [
       ("statement_timeout", String(settings.statementTimeout.wholeMilliseconds)),
       ("lock_timeout", String(settings.lockTimeout.wholeMilliseconds)),
@@ -846,16 +866,15 @@ extension PostgresConnection {
     if PQserverVersion(handle.connection) >= 140_000 {
       values.append(("client_connection_check_interval", "10000"))
     }
-    var calls = values.map { "set_config('\($0.0)', '\($0.1)', false)" }
+    var calls = values.map { "set_config('\($0.0)', '\($0.1)', \(isLocal))" }
     if let schema = settings.schema {
       // The name is quoted as an identifier, and the result as a string literal.
       guard let identifier = quoted(schema, PQescapeIdentifier),
         let text = quoted(identifier, PQescapeLiteral)
       else { throw .cannotOpen(target: target, reason: "invalid schema name '\(schema)'") }
-      calls.append("set_config('search_path', \(text), false)")
+      calls.append("set_config('search_path', \(text), \(isLocal))")
     }
     try sendPlain("SELECT " + calls.joined(separator: ", "), .session)
-    try await drain()
   }
 
   private func quoted(

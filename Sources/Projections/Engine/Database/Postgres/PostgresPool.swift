@@ -140,6 +140,7 @@ final class PostgresPool: @unchecked Sendable {
         perform(machine.connected(number, now: loop.now))
       } catch {
         health.connectFailures += 1
+        health.lastFailureTime = loop.now
         perform(machine.connectFailed(number, error, now: loop.now))
       }
     }
@@ -198,4 +199,5 @@ struct PostgresPoolHealth: Equatable, Sendable {
   var refusals: UInt64 = 0
   /// The error of the last attempt to connect; nil after a success.
   var lastFailure: DatabaseError?
+  var lastFailureTime = MonotonicInstant(nanoseconds: 0)
 }

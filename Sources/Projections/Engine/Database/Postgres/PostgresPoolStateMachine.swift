@@ -178,8 +178,9 @@ struct PostgresPoolStateMachine {
   /// The error after a waiter's timeout: the connect error, if that is the cause.
   private var timeoutError: DatabaseError {
     if usedCount == 0, let lastFailure { return lastFailure }
+    let reason = "no connection was free for \(limits.waitTimeout); \(usedCount) are in use"
     return .overloaded(
-      target: target, reason: "no connection was free for \(limits.waitTimeout); \(usedCount) are in use")
+      target: target, reason: lastFailure.map { "\(reason), and another one failed: \($0)" } ?? reason)
   }
 
   /// The number of connections to establish for the waiters.

@@ -44,10 +44,14 @@ public struct PostgresSettings: Sendable {
   public var answerTimeout = Duration.seconds(45)
   /// TCP_USER_TIMEOUT: how long sent data may stay unacknowledged.
   public var unacknowledgedTimeout = Duration.seconds(20)
-  /// The maximum number of prepared statements per connection.
+  /// False if the schema and the timeouts are set for each transaction, so that a connection can serve any schema.
+  var keepsSession = true
+  /// The maximum number of prepared statements per connection. With zero, each statement is sent with its text.
   public var preparedMaximum = 256
-  /// The maximum number of reading connections of a store. One more is for writing.
+  /// The maximum number of connections for the reads of clients.
   public var readersMaximum = 8
+  /// The parameters of a pooler through which clients read; nil if they read from the server itself.
+  private var pooler: (parameters: [String: String], source: Secret)?
   public var pipeline = Pipeline()
   public var answer = ResultLimits()
   /// The maximum number of bytes that libpq may buffer from an untrusted server, which also limits the size
@@ -101,6 +105,31 @@ public struct PostgresSettings: Sendable {
     parameters["sslcert"] = "/dev/null/none"
     parameters["krbsrvname"] = "none"
     requiresPassword = true
+  }
+
+  /// Makes clients read through a pooler, such as PgBouncer, that may give each transaction another session of the same server.
+  public mutating func readThroughPooler(at connectionString: Secret) throws(DatabaseError) {
+    pooler = (try PostgresSettings(connectionString.reveal()).parameters, connectionString)
+  }
+
+  /// The settings for the reads of clients.
+  var throughPooler: PostgresSettings {
+    guard let pooler else { return self }
+    var settings = self
+    settings.parameters = pooler.parameters
+    settings.passwordSource = pooler.source
+    // A prepared statement belongs to one session.
+    settings.preparedMaximum = 0
+    return settings
+  }
+
+  /// Takes the settings that may differ between the transactions of one connection.
+  mutating func adoptSession(of other: PostgresSettings) {
+    schema = other.schema
+    statementTimeout = other.statementTimeout
+    lockTimeout = other.lockTimeout
+    idleTransactionTimeout = other.idleTransactionTimeout
+    answerTimeout = other.answerTimeout
   }
 
   /// The parameters for a new connection.

@@ -37,6 +37,7 @@ enum PostgresText: Sendable {
   /// The SQL in PostgreSQL's dialect.
   var translated: String {
     get throws(DatabaseError) {
+      if text.utf8.contains(0) { throw .zeroInText(sql: "a statement") }
       guard case .common = self else { return text }
       do {
         return try SQLDialect.postgres(text)
@@ -50,20 +51,27 @@ enum PostgresText: Sendable {
 /// A cache of the statements prepared on one connection, with least-recently-used eviction. Literals are
 /// identified by their address, other statements by their text.
 struct PostgresStatementCache {
-  enum Key: Hashable {
-    case literal(UInt)
-    case dynamic(String)
-    case checked(StatementText)
+  struct Key: Hashable {
+    private enum Text: Hashable {
+      case literal(UInt)
+      case dynamic(String)
+      case checked(StatementText)
+    }
 
-    init(_ text: PostgresText) {
+    private let text: Text
+    /// The same text may name other tables in another schema.
+    private let schema: String?
+
+    init(_ text: PostgresText, in schema: String? = nil) {
+      self.schema = schema
       switch text {
       // A literal of a single character may have no address.
       case .literal(let literal) where literal.hasPointerRepresentation,
         .common(let literal) where literal.hasPointerRepresentation:
-        self = .literal(UInt(bitPattern: literal.utf8Start))
-      case .literal(let literal), .common(let literal): self = .dynamic(literal.description)
-      case .dynamic(let text): self = .dynamic(text)
-      case .checked(let text): self = .checked(text)
+        self.text = .literal(UInt(bitPattern: literal.utf8Start))
+      case .literal(let literal), .common(let literal): self.text = .dynamic(literal.description)
+      case .dynamic(let text): self.text = .dynamic(text)
+      case .checked(let text): self.text = .checked(text)
       }
     }
   }
@@ -88,7 +96,6 @@ struct PostgresStatementCache {
   private(set) var deallocations: [UInt32] = []
 
   init(countMaximum: Int) {
-    precondition(countMaximum > 0, "the limit is positive")
     self.countMaximum = countMaximum
   }
 

@@ -42,7 +42,7 @@ final class SharedPositions: Sendable {
       do { try await time.sleep(until: began.advanced(by: Self.interval)) } catch { throw .cancelled }
     }
     let began = time.monotonic
-    let positions = try await store.read { tables throws(DatabaseError) in
+    let positions = try await store.inspect { tables throws(DatabaseError) in
       try await self.projection.observe(reading: tables)
       return try await EngineTables.positions(of: self.partitions, tables)
     }

@@ -97,7 +97,7 @@ package enum EngineTables {
   // MARK: Replies
 
   /// The stored reply of a command.
-  package struct StoredReply {
+  package struct StoredReply: Sendable {
     package let partition: Int
     package let nextOffset: Int64
     package let reply: ByteBuffer
@@ -106,8 +106,14 @@ package enum EngineTables {
   package static func storedReply(
     _ command: ByteBuffer, _ tables: TableReader
   ) async throws(DatabaseError) -> StoredReply? {
-    try await tables.first(
-      "SELECT partition, next_offset, reply FROM varve_answers WHERE command = ?1", command
+    try await storedReplies(to: [command], tables)[command]
+  }
+
+  package static func storedReplies(
+    to commands: Set<ByteBuffer>, _ tables: TableReader
+  ) async throws(DatabaseError) -> [ByteBuffer: StoredReply] {
+    try await tables.lookUp(
+      commands, with: "SELECT partition, next_offset, reply FROM varve_answers WHERE command = ?1"
     ) { row throws(DatabaseError) in
       StoredReply(partition: try row.take(), nextOffset: try row.take(), reply: try row.take())
     }

@@ -35,6 +35,8 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   private let connecting: LockedValue<PostgresSettings>
   private var settings: PostgresSettings { connecting.withLock { $0 } }
   private let prefix: String
+  /// The connections with which all generations are read.
+  private let readers: PostgresReaders
   /// The table of generations.
   private let catalogue: Catalogue
   /// A connection to the table of generations that is fenced by the leader's epoch. The leader of a cluster
@@ -63,9 +65,12 @@ public final class ReadModelSchemas: ReadModels, Sendable {
           reason: "the schema name \(prefix) must have 1 to \(Self.prefixBytesMaximum) bytes"))
     }
     connecting = LockedValue(settings)
+    readers = PostgresReaders(settings, on: loop)
     settings = Self.withCatalogueTimeouts(settings)
     switch access {
-    case .full: catalogue = .full(try await Self.opened(settings, on: loop))
+    case .full:
+      try await Self.createCatalogue(settings, on: loop)
+      catalogue = .full(Store(postgres: settings, on: loop, readers: readers))
     case .reading: catalogue = .reading(try await Self.openedForReading(settings, on: loop))
     }
   }
@@ -79,22 +84,12 @@ public final class ReadModelSchemas: ReadModels, Sendable {
 
   private static let schemas = [Schema("generations", GenerationMigrations.migrations)]
 
-  private static func opened(_ settings: PostgresSettings, on loop: EventLoop) async throws(EngineError)
-    -> Store
+  private static func createCatalogue(_ settings: PostgresSettings, on loop: EventLoop)
+    async throws(EngineError)
   {
-    let store: Store
-    do {
-      store = try await Store.openPostgres(settings, on: loop)
-    } catch {
-      throw .database(error)
-    }
-    do {
-      try await loop.run { () throws(MigrationError) in _ = try await store.migrate(schemas) }
-      await loop.run { await store.disconnectWriter() }
-      return store
-    } catch {
-      do { try await store.close() } catch { throw .database(error) }
-      throw .migration(error)
+    try await withEngineErrors {
+      let store = try await Store.openPostgres(settings, on: loop)
+      try await store.closing { _ = try await loop.run { try await store.migrate(schemas) } }
     }
   }
 
@@ -104,7 +99,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     let loop = writableCatalogue.loop
     try await withEngineErrors {
       try await settings.fence?.raise(in: settings, on: loop)
-      try await Self.opened(settings, on: loop).close()
+      try await Self.createCatalogue(settings, on: loop)
     }
   }
 
@@ -139,6 +134,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
       case .full(let store): try await store.close()
       case .reading(let store): try await store?.close()
       }
+      await readers.close()
     } catch {
       throw .database(error)
     }
@@ -153,16 +149,17 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     do throws(DatabaseError) {
       try await fence.raise(in: settings, on: writableCatalogue.loop)
       connecting.withLock { $0.fence = fence }
-      let store = try await Store.openPostgres(
-        Self.withCatalogueTimeouts(settings), on: writableCatalogue.loop)
+      let store = Store(
+        postgres: Self.withCatalogueTimeouts(settings), on: writableCatalogue.loop, readers: readers)
       fencedCatalogue.withLock { $0 = $0 ?? store }
-      if store !== writableCatalogue { try await store.close() }
     } catch {
       throw .database(error)
     }
   }
 
   var isTakenOver: Bool { fencedCatalogue.withLock { $0 != nil } }
+
+  public var connectionFailure: DatabaseError? { readers.failure }
 
   public var location: String { "\(settings.target), schema \(prefix)" }
 
@@ -255,7 +252,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   /// Opens a generation's schema, and creates it if it is missing.
   public func open(_ generation: Generation, on loop: EventLoop) async throws(EngineError) -> Store {
     do {
-      return try await Store.openPostgres(settings(of: generation), on: loop)
+      return try await Store.openPostgres(settings(of: generation), on: loop, readers: readers)
     } catch {
       throw .database(error)
     }
@@ -424,7 +421,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   ) async throws(EngineError) -> Output {
     do {
       switch catalogue {
-      case .full(let store): return try await store.read(body)
+      case .full(let store): return try await store.inspect(body)
       case .reading(let store): return try await store?.read(body) ?? nothing
       }
     } catch {
@@ -435,6 +432,14 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   func write<Output: Sendable>(
     _ body: @escaping @Sendable (Tables) async throws(DatabaseError) -> Output
   ) async throws(EngineError) -> Output {
-    try await withEngineErrors { try await writableCatalogue.change(body) }
+    let store = writableCatalogue
+    return try await withEngineErrors {
+      try await withCleanup {
+        try await store.change(body)
+      } cleanup: {
+        // Changes are rare, so the catalogue keeps no connection.
+        await store.loop.run { await store.disconnectWriter() }
+      }
+    }
   }
 }
