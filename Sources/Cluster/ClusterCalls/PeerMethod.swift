@@ -22,6 +22,7 @@ public final class PeerMethod<Request: Codable & Sendable, Response: Codable & S
   }
 
   private static var retryInterval: Duration { .milliseconds(20) }
+  private static var handoverTime: Duration { .milliseconds(500) }
   /// The time for which the leader gets the calls meant for a follower that has not responded.
   private static var avoidance: Duration { .seconds(10) }
   private static var notServing: CallError {
@@ -162,10 +163,40 @@ public final class PeerMethod<Request: Codable & Sendable, Response: Codable & S
     throw CallError(isRepetition ? .unknown : .declined, reason)
   }
 
-  /// The node that leads a partition; nil if the leader of the cluster should be called, or waited for.
-  public func follower(leading partition: Int) -> PeerID? {
+  /// Calls the owner of a partition, which may be this node, and follows the partition when it moves.
+  ///
+  /// - Parameter isRepeatable: true if the request may be sent again after an unknown outcome.
+  public func callOwner(_ request: Request, of partition: Int, in group: String, isRepeatable: Bool)
+    async throws(CallError) -> Response
+  {
+    var reason = "this node knows no owner of the partition"
+    var isRepetition = false
+    let deadline = now.advanced(by: router.patience)
+    @Sendable func owner() -> PeerID? { router.status?.leadership.owner(of: partition, in: group) }
+    while isRepeatable || !isRepetition {
+      if let node = owner() {
+        do throws(CallError) {
+          // A node that hands a partition over still responds, and a frozen node never does.
+          return try await call(request, on: node) { [self] in
+            while owner() == node { try await router.time.sleep(for: Self.handoverTime) }
+            try await router.time.sleep(for: Self.handoverTime)
+          }
+        } catch {
+          reason = "the request to the owner of the partition failed: \(error)"
+          isRepetition = isRepetition || !error.isCertain
+          if error.kind == .refused { throw CallError(isRepetition ? .unknown : .refused, reason) }
+        }
+      }
+      guard now < deadline else { break }
+      do { try await router.time.sleep(for: Self.retryInterval) } catch { break }
+    }
+    throw CallError(isRepetition ? .unknown : .declined, reason)
+  }
+
+  /// The follower that owns a partition which any node may decide; nil if the leader of the cluster should be called, or waited for.
+  public func follower(owning partition: Int, in group: String) -> PeerID? {
     guard let status = router.status, let leader = status.activeLeader else { return nil }
-    let node = status.leadership.leader(ofPartition: partition)
+    let node = status.leadership.owner(of: partition, in: group)
     let isAvoided = state.withLock { $0.avoidedUntil[node] }.map { now < $0 } ?? false
     return node == leader || isAvoided ? nil : node
   }

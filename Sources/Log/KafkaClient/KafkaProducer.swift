@@ -93,6 +93,16 @@ public final class KafkaProducer: Sendable {
     try await send(messages)
   }
 
+  /// Sends a message in a transaction that is aborted, and returns its offset. After an error the producer is not used any more.
+  public func sendAborted(_ message: KafkaMessage) async throws(KafkaClientError) -> Int64 {
+    try await handle.perform(Self.begin)
+    let offset = try await send([message])[0]
+    try await handle.perform { [deliveries] client throws(KafkaClientError) in
+      try Self.abort(client, after: nil, deliveries)
+    }
+    return offset
+  }
+
   /// Sends messages, and returns their offsets. A producer with a transactional ID must have begun a transaction.
   @discardableResult
   public func send(_ messages: [KafkaMessage]) async throws(KafkaClientError) -> [Int64] {
@@ -193,11 +203,11 @@ public final class KafkaProducer: Sendable {
 
   /// Aborts the transaction. Throws only if the producer cannot be used any more.
   private static func abort(
-    _ client: OpaquePointer, after cause: KafkaClientError, _ deliveries: DeliveryReports
+    _ client: OpaquePointer, after cause: KafkaClientError?, _ deliveries: DeliveryReports
   ) throws(KafkaClientError) {
     while let error = KafkaClientError(consuming: rd_kafka_abort_transaction(client, -1)) {
       if error.isRetriable && !deliveries.isCancelled { continue }
-      var failure = error.isFenced ? error : cause
+      var failure = error.isFenced ? error : cause ?? error
       failure.isFatal = true
       throw failure
     }

@@ -17,9 +17,15 @@ package final class KafkaFollower: @unchecked Sendable {
     /// The last time at which the log was known to be current; nil if it has not followed Kafka yet.
     let currentAt: Timestamp?
 
-    package init(_ log: EventLog, currentAt: Timestamp?) {
+    /// True for the topics whose records are copied only while the node reads them.
+    let mayTrack: @Sendable (TopicName) -> Bool
+
+    package init(
+      _ log: EventLog, currentAt: Timestamp?, mayTrack: @escaping @Sendable (TopicName) -> Bool = { _ in false }
+    ) {
       self.log = log
       self.currentAt = currentAt
+      self.mayTrack = mayTrack
     }
   }
 
@@ -54,7 +60,10 @@ package final class KafkaFollower: @unchecked Sendable {
   /// The reason why the follower makes no progress.
   package private(set) var obstacle: String?
   package private(set) var currentAt: Timestamp?
+  /// The leader's bounds, extended to the ends that the writers of shared partitions have published.
   private(set) var bounds: [PartitionID: PartitionBounds] = [:]
+  /// True while the node tries to become the leader, which cannot track the partitions that it writes.
+  var isCandidate = false
   private(set) var announcements: [PeerID: HostPort] = [:]
   /// The offset after the last heartbeat.
   private(set) var heartbeatEnd: Int64 = 0
@@ -66,6 +75,8 @@ package final class KafkaFollower: @unchecked Sendable {
   private let logger: Logger
   private let time: any TimeSource
   private let log: EventLog?
+  private let mayTrack: @Sendable (TopicName) -> Bool
+  private var ends: [PartitionID: PartitionBounds] = [:]
   private var isLeading = false
   private let doubts: Int?
   private var position = KafkaPosition.beginning
@@ -92,6 +103,7 @@ package final class KafkaFollower: @unchecked Sendable {
     self.kafka = kafka
     self.logger = logger
     log = target?.log
+    mayTrack = { target?.mayTrack($0) == true }
     currentAt = target?.currentAt
     consumer = try kafka.consumer()
     doubts = target?.log.doubts
@@ -108,8 +120,8 @@ package final class KafkaFollower: @unchecked Sendable {
     needsAssignment = true
   }
 
-  /// True if the log has all changes that have been read from `varve.leader`.
-  var isAtRest: Bool { hasReadLeaderTopic && copiedEnd >= position }
+  /// True if the log has all changes up to the last heartbeat that has been read.
+  var hasLastHeartbeat: Bool { hasReadLeaderTopic && copiedEnd >= heartbeatEnd }
 
   /// True if the log has committed records beyond the bounds, and Kafka knows of no leader after the leader
   /// that wrote those records.
@@ -139,7 +151,7 @@ package final class KafkaFollower: @unchecked Sendable {
   package var lag: Int64 {
     guard let log, !isLeading else { return 0 }
     return bounds.reduce(0) { sum, entry in
-      let end = log.partition(entry.key, ofTopic: entry.value.topicID)?.progress.end ?? 0
+      let end = log.partition(entry.key, ofTopic: entry.value.topicID)?.extent(.written).end.value ?? 0
       return sum &+ max(0, entry.value.end - max(end, entry.value.first))
     }
   }
@@ -158,7 +170,7 @@ package final class KafkaFollower: @unchecked Sendable {
     for event in events { try take(event) }
     if !hasReadLeaderTopic { try await compareWithFirstEnd() }
     guard hasReadLeaderTopic else { return }
-    if isLeading { changed.formIntersection(kafka.sharedPartitions(in: bounds)) }
+    if isLeading { changed = changed.filter { kafka.isShared($0, in: bounds) } }
     guard let log, !isLeading || goal != nil || !changed.isEmpty else {
       copiedEnd = position
       changed = []
@@ -241,9 +253,14 @@ package final class KafkaFollower: @unchecked Sendable {
       }
     case .announcement(let node, let address): announcements[node] = address
     case .bounds(let id, let new):
-      bounds[id] = new
+      bounds[id] = new?.extended(to: ends[id])
       changed.insert(id)
       if readers[id].map({ $0.machine.topicID != new?.topicID }) == true { removeReader(id) }
+    case .end(let id, let new):
+      if let new, let known = ends[id], !new.endsAfter(known) { return }
+      ends[id] = new
+      bounds[id] = bounds[id]?.extended(to: new)
+      changed.insert(id)
     }
   }
 
@@ -292,11 +309,13 @@ package final class KafkaFollower: @unchecked Sendable {
     for (id, reader) in readers where log.partition(id, ofTopic: reader.machine.topicID) == nil {
       removeReader(id)
     }
-    try await store(Set(wanted.keys).union(readers.keys).subtracting([list]), wanted, in: log)
     let partitions = wanted.compactMap { id, bounds in
       followed(id, bounds, in: log).map { (partition: $0, bounds: bounds) }
     }
-    let behind = partitions.first { partition, goal in
+    for (partition, goal) in partitions { try await prepare(partition, for: goal, in: log) }
+    try await store(Set(wanted.keys).union(readers.keys).subtracting([list]), wanted, in: log)
+    let copied = partitions.filter { !$0.partition.isTracked }
+    let behind = copied.first { partition, goal in
       // The later bounds of a deleted topic belong to a new topic of the same name, or are gone.
       bounds[partition.id]?.topicID == goal.topicID && readers[partition.id]?.machine.end ?? -1 < goal.end
     }
@@ -308,22 +327,61 @@ package final class KafkaFollower: @unchecked Sendable {
       }
       return false
     }
+    for (partition, goal) in partitions where partition.isTracked { partition.track(to: goal.end) }
     // Deletions are applied last, because only now does the log have the replacement of the deleted records,
     // such as a baseline.
-    for (partition, bounds) in partitions where bounds.deletedBefore > partition.progress.deletedBefore {
+    for (partition, bounds) in copied where bounds.deletedBefore > partition.progress.deletedBefore {
       var update = PartitionUpdate()
       update.deletedBefore = bounds.deletedBefore
       if bounds.deletedBefore == partition.progress.end { update.segmentBase = bounds.deletedBefore }
       _ = try await partition.append(update)
     }
     for (partition, bounds) in partitions
-    where !partition.remoteOffsets.isEmpty && bounds.first > partition.remoteOffsets.lowerBound {
-      try await partition.setRemoteStart(bounds.first)
+    where !partition.remoteOffsets.isEmpty && bounds.firstReadable > partition.remoteOffsets.lowerBound {
+      try await partition.setRemoteStart(bounds.firstReadable)
     }
     goal = nil
     copiedEnd = end
     currentAt = time.wall
     return true
+  }
+
+  /// Decides who writes a partition, and whether this node copies its next records.
+  private func prepare(_ partition: Partition, for goal: PartitionBounds, in log: EventLog) async throws {
+    let id = partition.id
+    let isShared = kafka.isShared(id, in: bounds)
+    if !isLeading { try await log.setShared(isShared, partition) }
+    guard mayTrack(id.topic), log.cacheBytes != nil, bounds[id]?.topicID == goal.topicID else { return }
+    // Readers must not have to look up the bounds of the records that they are about to see.
+    (log.remote as? KafkaRecords)?.bounds.withLock { $0[id] = bounds[id] }
+    let tracks =
+      !partition.isBeingRead && (isShared || !isCandidate)
+      && CacheStart.mayTrack(goal, isChangeTopic: partition.settings.changeSources != nil)
+    if partition.isTracked {
+      if !tracks { try await endTracking(of: partition) }
+    } else if tracks && partition.progress.end < goal.end && partition.status == .open {
+      try await partition.beginTracking(from: goal.firstReadable, goal.resetToEnd)
+      if partition.isTracked { removeReader(id) }
+    }
+  }
+
+  private func endTracking(of partition: Partition) async throws {
+    // A follower that has replaced another one may have older bounds.
+    guard let bounds = bounds[partition.id], bounds.end >= partition.nextOffset.value else {
+      throw ReplicationError("this node has seen more records of \(partition.id) than the Kafka cluster has")
+    }
+    (log?.remote as? KafkaRecords)?.bounds.withLock { $0[partition.id] = bounds }
+    try await partition.endTracking(bounds.resetToEnd)
+    changed.insert(partition.id)
+  }
+
+  /// Prepares the partitions that only a leader writes for this node's own appends. No call of `advance` may be running.
+  func releaseUnshared() async throws {
+    for (id, bounds) in bounds where !kafka.isShared(id, in: self.bounds) {
+      guard let partition = log?.partition(id, ofTopic: bounds.topicID) else { continue }
+      if partition.isTracked { try await endTracking(of: partition) }
+      if isLeading { removeReader(id) }
+    }
   }
 
   private func store(_ ids: Set<PartitionID>, _ wanted: [PartitionID: PartitionBounds], in log: EventLog)
@@ -352,8 +410,7 @@ package final class KafkaFollower: @unchecked Sendable {
             "hint": "append through a node, or use a bridge",
           ])
       }
-      // A shared partition is stored only up to its known bounds. The open transaction of another writer can
-      // hide newer bounds until an election, and a node that is ahead of the bounds cannot lead.
+      // A shared partition is stored only up to its known bounds, since a writer that dies may never publish its last end.
       let batches = reader.machine.takeWholeBatches(upTo: hasOtherWriters ? bounds.end : .max)
       if !batches.isEmpty { work.append((reader.partition, batches)) }
       readers[id] = reader
@@ -365,12 +422,12 @@ package final class KafkaFollower: @unchecked Sendable {
   }
 
   private func followed(_ id: PartitionID, _ bounds: PartitionBounds, in log: EventLog) -> Partition? {
-    log.partition(id, ofTopic: bounds.topicID).flatMap { !isLeading || $0.isWrittenByAllNodes ? $0 : nil }
+    isLeading && !kafka.isShared(id, in: self.bounds) ? nil : log.partition(id, ofTopic: bounds.topicID)
   }
 
   /// Creates the reader of a partition; nil if the log has no such partition, or has to wait.
   private func open(_ id: PartitionID, _ bounds: PartitionBounds, in log: EventLog) async throws -> Reader? {
-    guard let partition = followed(id, bounds, in: log) else { return nil }
+    guard let partition = followed(id, bounds, in: log), !partition.isTracked else { return nil }
     // Remove the records beyond the high watermark. Kafka has any of them that were committed, so they are
     // copied again.
     try await partition.truncate(to: partition.progress.highWatermark)
@@ -428,6 +485,15 @@ package final class KafkaFollower: @unchecked Sendable {
 
 // MARK: Cache
 
+extension PartitionBounds {
+  fileprivate var firstReadable: Int64 { max(first, min(deletedBefore, end)) }
+
+  /// The reset after which a partition has no local records, and goes on at the end of the bounds.
+  fileprivate var resetToEnd: PartitionReset {
+    PartitionReset(start: end, purgedEnd: 0, epochs: LeaderEpochCheckpoint().adding(epoch, at: end - 1))
+  }
+}
+
 extension Partition {
   /// Sets the partition's first offset to Kafka's first offset, whatever the disk has. A leader deletes in
   /// Kafka the records before its first offset, so that offset must not depend on a file that may have been
@@ -437,9 +503,7 @@ extension Partition {
     switch CacheStart(progress, bounds, cacheBytes: isCached ? cacheBytes : nil) {
     case .whole: try await setRemoteStart(nil)
     case .partial: try await setRemoteStart(bounds.first)
-    case .skip:
-      let epochs = LeaderEpochCheckpoint().adding(bounds.epoch, at: bounds.end - 1)
-      try await setRemoteStart(bounds.first, PartitionReset(start: bounds.end, purgedEnd: 0, epochs: epochs))
+    case .skip: try await setRemoteStart(bounds.first, bounds.resetToEnd)
     case .refill:
       let reset = PartitionReset(start: bounds.first, purgedEnd: 0, epochs: LeaderEpochCheckpoint())
       try await setRemoteStart(bounds.first, reset)

@@ -81,6 +81,16 @@ public final class KafkaLog: Sendable {
     KafkaMessage(topic: leaderTopic, partition: 0, record: try record.encoded())
   }
 
+  func message(_ record: Record, to partition: PartitionID) -> KafkaMessage {
+    KafkaMessage(topic: name(of: partition.topic), partition: partition.index, record: record)
+  }
+
+  /// The error for a record that Kafka has given an offset before the known end of its partition.
+  func shortening(of partition: PartitionID) -> ReplicationError {
+    ReplicationError(
+      "the Kafka cluster has lost records of \(partition): \(name(of: partition.topic)) has become shorter")
+  }
+
   // MARK: Clients
 
   /// - Parameter prefetches: false to look at single records.

@@ -12,7 +12,7 @@ public import Runtime
 /// node whose producer Kafka accepts. Every node keeps a cache of the log, which it can lose at any time.
 ///
 /// `@unchecked Sendable`: its variables are used on its loop only. Other threads use `inbox` and `published`.
-public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
+public final class KafkaReplicator: PartitionAssigner, @unchecked Sendable {
   private struct Inbox {
     var partitions: Set<PartitionID> = []
     var isPosted = false
@@ -55,6 +55,8 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   private let inbox = LockedValue(Inbox())
   private let published: PublishedStatus
   private let lastCurrent: LockedValue<Timestamp?>
+  private let mayTrack: @Sendable (TopicName) -> Bool
+  private let takesPartitions = LockedValue<@Sendable () -> Bool>({ false })
   private var host: PeerHost?
   private var authorized = AuthorizedPeers()
   private var tasks: [Task<Void, Never>] = []
@@ -62,6 +64,8 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   private var hasRestarted = false
 
   private(set) var known: Leadership
+  /// The leader before this node's last candidacy.
+  private(set) lazy var formerLeader = id
   private var election: KafkaElection
   private var term: KafkaTerm?
   private(set) var follower: KafkaFollower?
@@ -92,10 +96,12 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   /// - Parameters:
   ///   - advertised: the address at which other nodes reach this node now.
   ///   - currentAt: the value of `currentAt` from the node's last run.
+  ///   - mayTrack: true for the topics whose records the node copies only while it reads them.
   ///   - restart: see `PeerReplicator`.
   public init(
     _ configuration: ReplicatorConfiguration, advertised: HostPort, log: EventLog, in kafka: KafkaLog,
-    currentAt: Timestamp?, logger: Logger = .disabled, registry: MetricRegistry = MetricRegistry(),
+    currentAt: Timestamp?, mayTrack: @escaping @Sendable (TopicName) -> Bool = { _ in false },
+    logger: Logger = .disabled, registry: MetricRegistry = MetricRegistry(),
     restart: @escaping @Sendable (String) -> Void
   ) throws {
     self.configuration = configuration
@@ -104,6 +110,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     self.kafka = kafka
     self.logger = logger
     self.restart = restart
+    self.mayTrack = mayTrack
     timing = configuration.timing
     known = configuration.leadership
     id = PeerID(configuration.key.publicKey)
@@ -281,7 +288,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   private func follow() async {
     repeat {
       do {
-        let target = KafkaFollower.Target(log, currentAt: currentAt)
+        let target = KafkaFollower.Target(log, currentAt: currentAt, mayTrack: mayTrack)
         let started = try KafkaFollower(kafka, into: target, time: loop.time, logger: logger)
         if hasWon { started.beginLeading() }
         follower = started
@@ -327,6 +334,14 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     }
   }
 
+  /// Runs `body` between two steps of the follower.
+  func withFollowerPaused(_ body: (KafkaFollower) async throws -> Void) async throws {
+    await copying.lock()
+    defer { copying.unlock() }
+    guard let follower, follower.hasReadLeaderTopic else { throw ReplicationError(obstacle) }
+    try await body(follower)
+  }
+
   /// Trims the cache after the log has grown. The writes during the pause share a round. The leader's next
   /// heartbeat repeats a round that has failed or has missed a write.
   private func keepCache() async {
@@ -370,6 +385,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     var request = Poll()
     request.isBarrier = isBarrier
     request.isCurrent = isCurrent
+    request.takesPartitions = !isStopping && takesPartitions.withLock { $0 }()
     request.lag = follower?.lag ?? 0
     request.replica = (log.replica?.replica ?? .zero).field
     let timeout = isBarrier ? timing.blockage : timing.electionTimeout
@@ -444,7 +460,7 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
   // MARK: Elections
 
   private var isElectionDue: Bool {
-    !isStopping && follower?.isAtRest == true
+    !isStopping && follower?.hasLastHeartbeat == true
       && election.isDue(known, connected: peers.connectedPeers, now: now)
   }
 
@@ -510,6 +526,17 @@ public final class KafkaReplicator: ClusterReplicator, @unchecked Sendable {
     }
   }
 
+  public func spread(_ group: String, partitions count: Int) async throws {
+    try await changeInstallation { [id] installation in
+      guard installation.leadership.ownership?.groups[group]?.count ?? 0 != count else { return }
+      installation.leadership.ownership?.groups[group] = count == 0 ? nil : Array(repeating: id, count: count)
+    }
+  }
+
+  public func takePartitions(while isAble: @escaping @Sendable () -> Bool) {
+    takesPartitions.withLock { $0 = isAble }
+  }
+
   package func installation() async -> Installation? {
     await loop.runUncancelled { [self] in
       term?.installation ?? (follower?.hasReadLeaderTopic == true ? follower?.installation : nil)
@@ -546,10 +573,15 @@ extension KafkaReplicator: ReplicationDelegate {
     }
   }
 
-  public func takeOver(_ partition: Partition) async throws(LogError) {
+  public func takeOver(_ partition: Partition, isForced: Bool) async throws(LogError) {
     if inbox.withLock({ $0.isClosed }) { throw .notLeader }
-    try await loop.runUncancelled { [self] () throws(LogError) in try await sharedWriters.takeOver(partition)
+    try await loop.runUncancelled { [self] () throws(LogError) in
+      try await sharedWriters.takeOver(partition, isForced: isForced)
     }
+  }
+
+  public func share(_ partition: Partition) async throws(LogError) {
+    try await asLeader("has not shared \(partition.id)") { try await $0.share(partition) }
   }
 
   public func sources(of partition: Partition) -> [CopySource] {
@@ -573,14 +605,19 @@ extension KafkaReplicator: ReplicationDelegate {
     if !hasPassed { throw .notLeader }
   }
 
-  /// Prepares a topic in Kafka. The work cannot be cancelled, because a client that gives up would otherwise
-  /// cancel a transaction and end the term.
   public func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws(LogError) {
+    try await asLeader("has not accepted the topic \(topic)") { try await $0.prepare(topic, id: id, settings) }
+  }
+
+  /// The work cannot be cancelled, because a client that gives up would otherwise cancel a transaction and end the term.
+  private func asLeader(_ failure: String, _ work: @escaping @Sendable (KafkaTerm) async throws -> Void)
+    async throws(LogError)
+  {
     if inbox.withLock({ $0.isClosed }) { throw .notLeader }
     try await loop.runUncancelled { [self] () throws(LogError) in
       guard let term else { throw .notLeader }
-      do { try await term.prepare(topic, id: id, settings) } catch {
-        throw error as? LogError ?? .remote("the Kafka cluster has not accepted the topic \(topic): \(error)")
+      do { try await work(term) } catch {
+        throw error as? LogError ?? .remote("the Kafka cluster \(failure): \(error)")
       }
     }
   }
@@ -602,13 +639,22 @@ extension KafkaReplicator {
         "\(known.roster.name(of: node)) has records that the Kafka cluster lacks; see docs/guides/kafka/as-log.md#recover-from-the-loss-of-kafka"
       )
     }
+    follower.isCandidate = true
+    defer { follower.isCandidate = false }
+    try await withFollowerPaused { try await $0.releaseUnshared() }
     // After an outage of its own network, this node may not have read yet that the leader is still working.
-    guard try await follower.committedEnd() <= follower.copiedEnd, isElectionDue else { return nil }
+    let committedEnd = try await follower.committedEnd()
+    let limit = now.advanced(by: timing.electionTimeout)
+    while follower.copiedEnd < committedEnd && now < limit { try await loop.sleep(for: .milliseconds(2)) }
+    guard follower.copiedEnd >= committedEnd, isElectionDue else { return nil }
+    formerLeader = known.leader.node
     let writer = try await KafkaWriter(fencing: kafka, time: loop.time)
     do {
       let deadline = now.advanced(by: KafkaLog.transactionTimeout)
+      try await writer.commit()
+      let fencedEnd = writer.end
       var heartbeat = now
-      while try await !writer.hasStoppedOthers(asReadBy: follower) {
+      while follower.copiedEnd < fencedEnd {
         guard self.follower === follower, now < deadline else { throw ReplicationError(obstacle) }
         if now.since(heartbeat) >= timing.electionTimeout / 2 {
           try await writer.commit()
@@ -616,6 +662,8 @@ extension KafkaReplicator {
         }
         try await loop.sleep(for: .milliseconds(2))
       }
+      // The former leader may have taken a partition back meanwhile.
+      try await withFollowerPaused { try await $0.releaseUnshared() }
       writer.bounds = follower.bounds
       let installation = try elected(follower.installation, writer.bounds)
       try await writer.commit(installation)
@@ -627,7 +675,7 @@ extension KafkaReplicator {
   }
 
   /// Returns the `Installation` with which this node begins its epoch. Throws unless its log is exactly what
-  /// Kafka has.
+  /// Kafka has. The owners of shared partitions go on writing during an election.
   private func elected(_ found: Installation?, _ bounds: [PartitionID: PartitionBounds]) throws
     -> Installation
   {
@@ -635,7 +683,7 @@ extension KafkaReplicator {
       let index = installation.leadership.roster.nodes.firstIndex(where: { $0.id == id })
     else { throw ReplicationError("it was removed from the cluster") }
     for topic in log.topicsWithList {
-      for partition in topic.partitions {
+      for partition in topic.partitions where !partition.isWrittenByAllNodes {
         let own = partition.progress
         let kafka = bounds[partition.id]
         guard kafka?.topicID == topic.id, kafka?.end == own.end, own.highWatermark == own.end else {
@@ -648,6 +696,7 @@ extension KafkaReplicator {
     value.version = value.version + 1
     value.leader = Leadership.Member(replica: replica.replica, node: id)
     value.inSync = [value.leader]
+    value.ownership = value.ownership ?? Ownership()
     value.roster.nodes[index].address = advertised
     installation.leadership = value
     return installation

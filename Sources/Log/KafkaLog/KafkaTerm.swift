@@ -38,6 +38,8 @@ final class KafkaTerm: @unchecked Sendable {
   private var isOver = false
   private let leadershipChanges = AsyncMutex()
   private var followers: [PeerID: Follower] = [:]
+  private let began: MonotonicInstant
+  private let formerLeader: PeerID
   /// The ids of topics that have bounds, and that the topic list is about to get.
   private var prepared: Set<UUID> = []
   /// The offsets up to which this leader has asked Kafka to delete records.
@@ -52,11 +54,13 @@ final class KafkaTerm: @unchecked Sendable {
     self.writer = writer
     self.log = log
     self.replicator = replicator
+    began = replicator.now
+    formerLeader = replicator.formerLeader
     changed = AsyncCondition(replicator.loop)
     // A former leader may have stored a deletion of records, and not sent it.
     noteProgress(of: log.partitions.map(\.id))
     writer.readBack = { [unowned writer] end in
-      let follower = try await replicator.sharedWriters.awaitCopy(to: end, fences: true)
+      let follower = try await replicator.sharedWriters.awaitCopy(to: end)
       // Kafka does not fence a plain record. A later heartbeat shows a takeover instead, because every
       // candidate begins with a heartbeat.
       if end > writer.end && follower.heartbeatEnd > writer.end { throw LogError.notLeader }
@@ -69,7 +73,7 @@ final class KafkaTerm: @unchecked Sendable {
     if let topic = lost.min() {
       return "it has lost the topic \(topic); see docs/guides/kafka/as-log.md#recover-from-the-loss-of-kafka"
     }
-    return writer.slowness
+    return KafkaWriter.slowness(since: writer.busySince, now: now)
   }
 
   /// Returns when the task is cancelled.
@@ -78,6 +82,7 @@ final class KafkaTerm: @unchecked Sendable {
       group.addTask { await self.sendRecords() }
       group.addTask { await self.repeating("updating the nodes", .milliseconds(100), self.updateNodes) }
       group.addTask { await self.repeating("deleting records in Kafka", .seconds(1), self.deleteRecords) }
+      group.addTask { await self.repeating("taking partitions back", .seconds(1), self.takeBackPartitions) }
       group.addTask {
         await self.repeating("configuring Kafka's topics", .seconds(300), self.configureTopics)
       }
@@ -118,8 +123,10 @@ final class KafkaTerm: @unchecked Sendable {
 
   func noteProgress(of partitions: some Sequence<PartitionID>) {
     for id in partitions {
-      // The records of a shared partition come from Kafka, so only a defect concerns the sender.
-      if let partition = existing(id), partition.isWrittenByAllNodes, partition.status.error == nil {
+      // The records of a shared partition come from Kafka, so only a defect or a deletion concerns the sender.
+      if writer.isShared(id), let partition = existing(id), partition.status.error == nil,
+        partition.progress.deletedBefore <= writer.bounds[id]?.deletedBefore ?? 0
+      {
         continue
       }
       if isPending.insert(id).inserted { pending.append(id) }
@@ -181,6 +188,8 @@ final class KafkaTerm: @unchecked Sendable {
       replicator.drainInbox()
       isPending = []
       var unfinished: [PartitionID] = []
+      // Compaction keeps only the last end of a partition, which a writer that was frozen may have sent late.
+      for id in writer.bounds.keys where isForced && writer.isShared(id) { storeBounds(of: id, in: &transaction) }
       for id in exchange(&pending, with: []) {
         guard !transaction.isFull else {
           noteProgress(of: [id])
@@ -189,7 +198,10 @@ final class KafkaTerm: @unchecked Sendable {
         guard let partition = existing(id) else { continue }
         do {
           if let defect = partition.status.error { throw defect }
-          if partition.isWrittenByAllNodes { continue }
+          guard !writer.isShared(id) else {
+            storeBounds(of: id, in: &transaction)
+            continue
+          }
           if try await !writer.collect(partition, into: &transaction) { unfinished.append(id) }
         } catch {
           if existing(id) === partition { throw error }
@@ -208,6 +220,13 @@ final class KafkaTerm: @unchecked Sendable {
       unsynced[partition.id] = (partition, end)
     }
     return isNeeded
+  }
+
+  /// Adds the bounds of a shared partition to a transaction, if its end or its deleted records have changed.
+  private func storeBounds(of id: PartitionID, in transaction: inout KafkaWriter.Transaction) {
+    guard var bounds = writer.bounds[id]?.extended(to: replicator.follower?.bounds[id]) else { return }
+    bounds.deletedBefore = max(bounds.deletedBefore, existing(id)?.progress.deletedBefore ?? 0)
+    if bounds != writer.bounds[id] { transaction.bounds[id] = bounds }
   }
 
   private func existing(_ id: PartitionID) -> Partition? {
@@ -275,6 +294,7 @@ final class KafkaTerm: @unchecked Sendable {
     try change(&new)
     let roster = new.leadership.roster
     new.leadership.inSync.removeAll { roster[$0.node] == nil }
+    new.leadership.ownership?.balance(among: roster.nodes.map(\.id).filter(mayOwnPartitions))
     if new == installation && further.isEmpty { return }
     guard !isOver else { throw LogError.notLeader }
     new.leadership.version += 1
@@ -286,7 +306,18 @@ final class KafkaTerm: @unchecked Sendable {
     replicator.observe(new.leadership)
   }
 
-  /// Updates the in-sync set, the addresses and the invitations. On Kafka, the in-sync set only lists the
+  private func mayOwnPartitions(_ node: PeerID) -> Bool {
+    if node == replicator.id { return true }
+    let timeout = replicator.timing.electionTimeout
+    if let follower = followers[node] {
+      return follower.poll.isCurrent && follower.poll.takesPartitions && now.since(follower.time) < timeout
+    }
+    // The other nodes keep their partitions until they have had the time to find the new leader.
+    return node != formerLeader && now.since(began) < timeout
+      && installation.leadership.ownership?.groups.values.joined().contains(node) == true
+  }
+
+  /// Updates the in-sync set, the owners, the addresses and the invitations. On Kafka, the in-sync set only lists the
   /// nodes that could take over at once, and no commit waits for them.
   private func updateNodes() async throws {
     let connected = replicator.peers.connectedPeers
@@ -307,6 +338,43 @@ final class KafkaTerm: @unchecked Sendable {
         } else {
           let expires = Timestamp(nanoseconds: wall.nanoseconds + Self.invitationSeconds * 1_000_000_000)
           leadership.roster.invite(Roster.Invitation(key: node, expires: expires), now: wall)
+        }
+      }
+    }
+  }
+
+  // MARK: Shared partitions
+
+  /// Sends the records that the partition's own queue has taken, and then lets all nodes write the partition.
+  func share(_ partition: Partition) async throws {
+    let id = partition.id
+    if writer.isShared(id) { return }
+    try await log.setShared(true, partition)
+    while partition.extent().end < partition.nextOffset {
+      guard !isOver, existing(id) === partition, partition.status == .open else { throw LogError.notLeader }
+      try await replicator.loop.sleep(for: .milliseconds(2))
+    }
+    try await writer.change([id]) { _, bounds in
+      if existing(id) === partition { bounds?.isShared = true }
+    }
+    writer.forgetCursor(of: id)
+  }
+
+  /// Makes the leader the only writer of the partitions that have lost their guard.
+  private func takeBackPartitions() async throws {
+    for (id, bounds) in writer.bounds where bounds.isShared {
+      guard let partition = existing(id), !partition.mayBeShared else { continue }
+      try await replicator.sharedWriters.withoutWriter(of: partition) { [self] in
+        try await writer.change([id]) { _, bounds in
+          guard existing(id) === partition else { return }
+          bounds = bounds?.extended(to: replicator.follower?.bounds[id])
+          bounds?.isShared = false
+        }
+        do {
+          try await replicator.withFollowerPaused { try await $0.releaseUnshared() }
+          try await log.setShared(false, partition)
+        } catch  where existing(id) === partition {
+          stepDown("\(id) cannot take appends: \(error)")
         }
       }
     }
@@ -360,33 +428,23 @@ final class KafkaTerm: @unchecked Sendable {
     if let failure { throw failure }
   }
 
-  private func bounds(of partition: Partition) -> PartitionBounds? {
-    let own = writer.bounds[partition.id]
-    guard partition.isWrittenByAllNodes else { return own }
-    return replicator.follower?.bounds[partition.id].flatMap { $0.topicID == own?.topicID ? $0 : nil }
-  }
-
   /// Deletes a partition's expired records in Kafka. Kafka cannot fence a deletion, so the new bounds are
   /// committed first, after which the deletion is correct under any leader.
   private func deleteRecords(of partition: Partition) async throws {
     let id = partition.id
-    guard let bounds = bounds(of: partition) else { return }
+    guard let bounds = writer.bounds[id] else { return }
     let first = min(partition.extent().first.value, bounds.end)
     if first > bounds.first {
       let offset =
         first == bounds.end
         ? bounds.kafkaEnd : try await replicator.records.search(id, bounds) { $0.offset < first }.kafka
-      if partition.isWrittenByAllNodes {
-        try await replicator.sharedWriters.takeOver(partition, first: (first, offset))
-      } else {
-        try await writer.change([id]) { _, current in
-          guard current?.topicID == bounds.topicID else { return }
-          current?.first = first
-          current?.kafkaFirst = offset
-        }
+      try await writer.change([id]) { _, current in
+        guard current?.topicID == bounds.topicID else { return }
+        current?.first = first
+        current?.kafkaFirst = offset
       }
     }
-    guard let before = self.bounds(of: partition)?.kafkaFirst, before > deleted[id] ?? 0 else { return }
+    guard let before = writer.bounds[id]?.kafkaFirst, before > deleted[id] ?? 0 else { return }
     try await writer.kafka.deleteRecords(in: id, before: before)
     deleted[id] = before
   }
@@ -394,13 +452,18 @@ final class KafkaTerm: @unchecked Sendable {
   /// Deletes the records of a deleted topic's partition. The topic itself stays in Kafka, since the late
   /// request of a former leader could delete a new topic of the same name.
   private func empty(_ id: PartitionID, of topicID: UUID) async throws {
-    try await writer.kafka.fenceWriters(of: [id])
     if try await writer.kafka.hasTopic(of: id.topic) {
+      try await writer.kafka.fenceWriters(of: [id], in: writer.bounds)
       let extent = try await writer.kafka.extent(of: id)
       guard await passBarrier(), writer.bounds[id]?.topicID == topicID else { return }
       if extent.first < extent.end { try await writer.kafka.deleteRecords(in: id, before: extent.end) }
     }
-    try await writer.change([id]) { _, current in if current?.topicID == topicID { current = nil } }
+    try await writer.commit { transaction in
+      guard writer.bounds[id]?.topicID == topicID else { return false }
+      transaction.bounds[id] = .some(nil)
+      transaction.changes = [.end(id, nil)]
+      return true
+    }
     deleted[id] = nil
   }
 }

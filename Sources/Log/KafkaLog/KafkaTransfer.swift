@@ -32,8 +32,16 @@ package struct KafkaTransfer {
     return try await withCleanup {
       let follower = try KafkaFollower(kafka, into: target)
       let installation = try await withCleanup {
-        try await follower.advance(within: patience, progress) {
-          try await writer.hasStoppedOthers(asReadBy: follower)
+        try await writer.commit()
+        try await follower.advance(within: patience, progress) { follower.copiedEnd >= writer.end }
+        if target != nil {
+          // The fenced writers cannot return, since no barrier passes without a leader.
+          let ends = try await kafka.finalEnds(after: follower.bounds)
+          try await writer.commit { transaction in
+            transaction.changes = ends
+            return true
+          }
+          try await follower.advance(within: patience, progress) { follower.copiedEnd >= writer.end }
         }
         writer.bounds = follower.bounds
         return follower.installation

@@ -5,9 +5,8 @@ import LibP2P
 import LogReplication
 import Runtime
 
-/// The only producer that can change a shared partition in Kafka, or the leader's producer, which changes
-/// everything else. Every change is a transaction, which has the leader's heartbeat, then the records, and
-/// then the bounds of their partitions.
+/// The leader's producer, which changes everything but the records of shared partitions. Every change is a transaction, which has the
+/// leader's heartbeat, then the records, and then the bounds of their partitions.
 ///
 /// After an error it commits nothing more, since only the next producer can find out how its last transaction
 /// has ended.
@@ -32,8 +31,8 @@ final class KafkaWriter: @unchecked Sendable {
   private static let slowTransaction = Duration.seconds(5)
 
   let kafka: KafkaLog
-  /// The committed bounds. The caller sets them once it has read `varve.leader` up to `end`. The bounds of
-  /// partitions with other writers become outdated.
+  /// The committed bounds. The caller sets them once it has read `varve.leader` up to `end`. The ends of
+  /// shared partitions are those that the leader has stored last.
   var bounds: [PartitionID: PartitionBounds] = [:]
   /// The offset in `varve.leader` after the last heartbeat or change. It comes from this writer's own write,
   /// so it cannot be a broker's outdated view.
@@ -48,51 +47,25 @@ final class KafkaWriter: @unchecked Sendable {
   var readBack: (Int64) async throws -> Void = { _ in }
 
   private let producer: KafkaProducer
-  private let isLeader: Bool
   private var plainProducer: KafkaProducer?
-  /// The shared partitions that a candidate has fenced, and the writer's `end` after fencing them.
-  private var fenced: Set<PartitionID> = []
-  private var fencedEnd: Int64 = 0
   private let time: any TimeSource
   private let mutex = AsyncMutex()
   private var cursors: [PartitionID: FollowerCursor] = [:]
 
   /// Fences the former writer.
-  init(fencing kafka: KafkaLog, partition: PartitionID? = nil, time: any TimeSource = SystemTime())
-    async throws
-  {
+  init(fencing kafka: KafkaLog, time: any TimeSource = SystemTime()) async throws {
     self.kafka = kafka
     self.time = time
-    isLeader = partition == nil
-    producer = try await kafka.fence(partition)
+    producer = try await kafka.fence(nil)
   }
 
-  private var hasOtherWriters: Bool {
-    !isLeader || kafka.configuration.sharedTopics.contains { bounds[PartitionID($0, 1)] != nil }
-  }
+  func isShared(_ id: PartitionID) -> Bool { kafka.isShared(id, in: bounds) }
 
-  var slowness: String? {
-    guard let busySince, time.monotonic.since(busySince) >= Self.slowTransaction else { return nil }
-    return "it has not committed a transaction within \(Self.slowTransaction.components.seconds) s"
-  }
+  private var hasOtherWriters: Bool { bounds.keys.contains(where: isShared) }
 
-  /// Returns true once a follower has everything that was committed, and no other writer can commit more.
-  ///
-  /// It fences the writers of the shared partitions that the follower has found. Those writers cannot return
-  /// before there is a leader again.
-  func hasStoppedOthers(asReadBy follower: KafkaFollower) async throws -> Bool {
-    if fencedEnd == 0 {
-      try await commit()
-      fencedEnd = end
-    }
-    let others = kafka.sharedPartitions(in: follower.bounds).filter { !fenced.contains($0) }.prefix(
-      KafkaLog.fencesMaximum)
-    if others.isEmpty { return follower.copiedEnd >= fencedEnd }
-    try await kafka.fenceWriters(of: Array(others))
-    fenced.formUnion(others)
-    try await commit()
-    fencedEnd = end
-    return false
+  static func slowness(since start: MonotonicInstant?, now: MonotonicInstant) -> String? {
+    guard let start, now.since(start) >= slowTransaction else { return nil }
+    return "it has not committed a transaction within \(slowTransaction.components.seconds) s"
   }
 
   func close() async {
@@ -164,12 +137,11 @@ final class KafkaWriter: @unchecked Sendable {
   }
 
   private func send(_ transaction: Transaction) async throws {
-    var messages = isLeader ? [try kafka.message(.heartbeat(successor: transaction.successor))] : []
+    var messages = [try kafka.message(.heartbeat(successor: transaction.successor))]
     var indices: [PartitionID: Range<Int>] = [:]
     for (partition, records) in transaction.records where !records.isEmpty {
-      let topic = kafka.name(of: partition.topic)
       indices[partition] = messages.count..<messages.count + records.count
-      messages += records.map { KafkaMessage(topic: topic, partition: partition.index, record: $0) }
+      messages += records.map { kafka.message($0, to: partition) }
     }
     let kafka = kafka
     let ranges = indices
@@ -179,9 +151,7 @@ final class KafkaWriter: @unchecked Sendable {
       var result = changed
       for (partition, range) in ranges {
         guard var bounds = changed[partition] ?? nil, offsets[range.lowerBound] >= bounds.kafkaEnd else {
-          throw ReplicationError(
-            "the Kafka cluster has lost records of \(partition): \(kafka.name(of: partition.topic)) has become shorter"
-          )
+          throw kafka.shortening(of: partition)
         }
         bounds.kafkaEnd = offsets[range.upperBound - 1] + 1
         result[partition] = bounds
@@ -190,7 +160,8 @@ final class KafkaWriter: @unchecked Sendable {
     }
     @Sendable func following(_ offsets: [Int64]) throws(KafkaClientError) -> [KafkaMessage] {
       do {
-        return try (delivered(at: offsets).map(LeaderRecord.bounds) + changes).map(kafka.message)
+        let records = try delivered(at: offsets).map(LeaderRecord.bounds) + changes
+        return try records.map { try kafka.message($0) }
       } catch {
         throw KafkaClientError(code: 0, name: "_ABORTED", message: "\(error)")
       }
@@ -248,6 +219,8 @@ final class KafkaWriter: @unchecked Sendable {
     return cursor?.isAtEnd ?? true
   }
 
+  func forgetCursor(of id: PartitionID) { cursors[id] = nil }
+
   /// Frees the buffers and files for reading, and forgets the partitions of deleted topics.
   func releaseReaders(of log: EventLog) {
     cursors = cursors.filter { id, cursor in
@@ -269,7 +242,7 @@ final class KafkaWriter: @unchecked Sendable {
     let missing = partitions.filter { bounds[$0]?.topicID != id }
     if missing.count == partitions.count { try await kafka.requireUnused(topic, known: bounds) }
     if !missing.isEmpty { try await kafka.provide(topic, settings) }
-    try await kafka.fenceWriters(of: missing.filter { bounds[$0] != nil })
+    try await kafka.fenceWriters(of: missing, in: bounds)
     var added: [PartitionID: PartitionBounds] = [:]
     for partition in missing {
       let end = try await kafka.extent(of: partition).end

@@ -5,33 +5,36 @@ import LogReplication
 import Observability
 import Runtime
 
-/// A node's writers of shared partitions. Each such partition has a transactional ID of its own, and any node
-/// may take it over.
+/// A node's writers of shared partitions. Each such partition has a transactional ID of its own, and any node may take it over.
 ///
-/// A writer fences the former writer, and then passes the barrier. So it knows the partition's bounds, and
-/// only this writer can change them.
+/// An append commits its records, publishes the partition's new end in `varve.leader`, and returns once the node has read that far.
 ///
 /// `@unchecked Sendable`: it is used on the replicator's loop only.
 final class SharedWriters: @unchecked Sendable {
   private final class Slot: @unchecked Sendable {
     let turn = AsyncSemaphore(permits: 1)
     var users = 0
-    var writer: KafkaWriter?
-    /// The leader epoch at the takeover. The next leader fences the writer.
-    var epoch: Int32 = 0
-    var startsSegment = false
+    var writer: SharedWriter?
+    var busySince: MonotonicInstant?
 
     func close() async { await writer.take()?.close() }
   }
 
+  /// The ends that one request publishes.
+  private final class Publication {
+    var messages: [KafkaMessage] = []
+    var offsets: Result<[Int64], any Error>?
+  }
+
   private static let attemptsMaximum = 4
-  /// The time for which the open transaction of a node that has died holds up the readers of `varve.leader`.
-  private static let stallMaximum = Duration.seconds(2)
 
   private let kafka: KafkaLog
   private let log: EventLog
   private unowned let replicator: KafkaReplicator
   private var slots: [PartitionID: Slot] = [:]
+  private var publisher: KafkaProducer?
+  private var nextPublication = Publication()
+  private let publishing = AsyncMutex()
   private var copyWaiters: [AsyncCondition] = []
   private var isClosed = false
 
@@ -43,7 +46,9 @@ final class SharedWriters: @unchecked Sendable {
 
   var isBusy: Bool { slots.values.contains { $0.users > 0 } }
 
-  var failure: String? { slots.values.lazy.compactMap { $0.writer?.slowness }.first }
+  var failure: String? {
+    KafkaWriter.slowness(since: slots.values.compactMap(\.busySince).min(), now: replicator.now)
+  }
 
   func close() async {
     isClosed = true
@@ -51,6 +56,7 @@ final class SharedWriters: @unchecked Sendable {
     await withDiscardingTaskGroup { group in
       for slot in slots.values { group.addTask { await slot.close() } }
     }
+    await publisher.take()?.close()
   }
 
   /// Frees the threads and connections for partitions that other nodes have taken over.
@@ -59,72 +65,66 @@ final class SharedWriters: @unchecked Sendable {
   }
 
   private func isOutdated(_ slot: Slot, of id: PartitionID) -> Bool {
-    slot.epoch != replicator.status.leadership.epoch
-      || slot.writer?.bounds[id] != replicator.follower?.bounds[id]
+    guard let own = slot.writer?.bounds, let follower = replicator.follower, follower.hasReadLeaderTopic else {
+      return false
+    }
+    return follower.bounds[id].map { $0.topicID != own.topicID || $0.kafkaEnd > own.kafkaEnd } ?? true
   }
 
   // MARK: Changes
 
-  /// Returns the first offset of the records, once this node's copy has them.
+  /// Returns the first offset of the records, once this node's log has them.
   func append(_ records: [Record], to partition: Partition, at expected: LogOffset?) async throws(LogError)
     -> LogOffset
   {
-    let id = partition.id
-    let now = replicator.loop.time.wall.milliseconds
     // A caller that is behind must not take the partition from its writer.
     if let expected, expected < partition.extent().end {
-      throw .conflict(id, expectedNext: expected, next: partition.extent().end)
+      throw .conflict(partition.id, expectedNext: expected, next: partition.extent().end)
     }
-    let before = try await commit(in: partition, at: expected) { slot, bounds in
-      let stored = zip(bounds.end..., records).map {
-        StoredRecord(offset: $0, timestamp: $1.timestamp ?? now, record: $1)
-      }
-      var export = PartitionExport(bounds, of: id)
-      try export.add(
-        RecordBatch(read: stored, before: bounds.end + Int64(records.count)),
-        epoch: max(slot.epoch, bounds.epoch),
-        startsSegment: exchange(&slot.startsSegment, with: false), isHidden: false, now: now)
-      bounds = export.bounds
-      return export.records
+    return try await inTurn(of: partition) { [self] slot in
+      try await append(records, to: partition, at: expected, slot)
     }
-    return LogOffset(before.end)
   }
 
-  /// Commits the deletions of the leader's copy, and lets the next records begin a segment.
+  /// Makes this node the writer, and returns once its log has all records of the former writers.
   ///
-  /// - Parameter first: the place before which Kafka is about to delete the records.
-  func takeOver(_ partition: Partition, first: (offset: Int64, kafka: Int64)? = nil) async throws(LogError) {
-    _ = try await commit(in: partition, at: nil) { slot, bounds in
-      slot.startsSegment = true
-      bounds.deletedBefore = max(bounds.deletedBefore, partition.progress.deletedBefore)
-      if let first, first.offset > bounds.first {
-        bounds.first = first.offset
-        bounds.kafkaFirst = first.kafka
-      }
-      return []
+  /// - Parameter isForced: false to do nothing if this node has been the last writer that it knows of.
+  func takeOver(_ partition: Partition, isForced: Bool) async throws(LogError) {
+    try await inTurn(of: partition) { [self] slot in
+      if isForced { await slot.close() }
+      _ = try await writer(of: partition, slot)
     }
   }
 
-  private typealias Change = @Sendable (Slot, inout PartitionBounds) throws -> [Record]
-
-  /// Commits a change, and returns the bounds from before the change. librdkafka cannot be interrupted, so
-  /// the work has a task of its own.
-  private func commit(in partition: Partition, at expected: LogOffset?, _ change: @escaping Change)
-    async throws(LogError) -> PartitionBounds
+  /// Runs `body` while no node can write to the partition.
+  func withoutWriter(of partition: Partition, _ body: @escaping @Sendable () async throws -> Void)
+    async throws(LogError)
   {
+    try await inTurn(of: partition) { [self] slot in
+      await slot.close()
+      _ = try await writer(of: partition, slot)
+      await slot.close()
+      try await body()
+    }
+  }
+
+  /// librdkafka cannot be interrupted, so the work has a task of its own.
+  private func inTurn<Output: Sendable>(
+    of partition: Partition, _ work: @escaping @Sendable (Slot) async throws -> Output
+  ) async throws(LogError) -> Output {
     if isClosed { throw .notLeader }
-    let slot = slots[partition.id] ?? Slot()
+    let id = partition.id
+    let slot = slots[id] ?? Slot()
     let done = AsyncCondition(replicator.loop)
-    let outcome = LockedValue<Result<PartitionBounds, LogError>>(
-      .failure(.remote("the Kafka cluster has not confirmed a change of \(partition.id)")))
-    slots[partition.id] = slot
+    let outcome = LockedValue<Result<Output, any Error>>(
+      .failure(ReplicationError("the Kafka cluster has not responded in time")))
+    slots[id] = slot
     slot.users += 1
     let task = replicator.loop.spawn { [self] in
       defer { slot.users -= 1 }
       do { try await slot.turn.acquire() } catch { return }
-      let result = await Result { () async throws(LogError) in
-        try await attempt(change, in: partition, at: expected, slot)
-      }
+      if isOutdated(slot, of: id) { await slot.close() }
+      let result = await Result<Output, any Error> { try await work(slot) }
       slot.turn.release()
       outcome.withLock { $0 = result }
       done.wake()
@@ -132,87 +132,117 @@ final class SharedWriters: @unchecked Sendable {
     if await done.wait(until: replicator.loop.deadline(in: KafkaLog.transactionTimeout)) != .woken {
       task.cancel()
     }
-    return try outcome.withLock { $0 }.get()
+    do { return try outcome.withLock { $0 }.get() } catch {
+      throw error as? LogError ?? .remote("a transaction for \(id) in the Kafka cluster failed: \(error)")
+    }
   }
 
-  /// Commits a change, with retries. After a failed transaction, the next takeover shows by the partition's
-  /// end whether the transaction was aborted.
-  private func attempt(_ change: Change, in partition: Partition, at expected: LogOffset?, _ slot: Slot)
-    async throws(LogError) -> PartitionBounds
+  /// After a failed transaction, the next takeover shows by the partition's end whether the transaction was aborted.
+  private func append(_ records: [Record], to partition: Partition, at expected: LogOffset?, _ slot: Slot)
+    async throws -> LogOffset
   {
     let id = partition.id
-    // Replace a writer whose bounds may be outdated, because only a new writer can be sure of a conflict.
-    if isOutdated(slot, of: id) || expected != nil && expected?.value != slot.writer?.bounds[id]?.end {
-      await slot.close()
-    }
-    var sentAt: Int64? = nil
-    var cause: any Error = CancellationError()
-    for _ in 0..<Self.attemptsMaximum where !Task.isCancelled {
-      let (writer, before): (KafkaWriter, PartitionBounds)
-      do { (writer, before) = try await self.writer(of: partition, slot) } catch {
-        cause = error
-        break
-      }
-      if let sentAt, sentAt != before.end { break }
-      if let expected, expected.value != before.end {
-        throw .conflict(id, expectedNext: expected, next: LogOffset(before.end))
+    // Only a new writer can be sure of a conflict.
+    if let expected, expected.value != slot.writer?.bounds.end { await slot.close() }
+    if partition.needsOwner && slot.writer == nil { throw LogError.notLeader }
+    var failed: (end: Int64, cause: any Error)?
+    for _ in 0..<(partition.needsOwner ? 1 : Self.attemptsMaximum) where !Task.isCancelled {
+      let writer: SharedWriter
+      do { writer = try await self.writer(of: partition, slot) } catch  where failed != nil { break }
+      let end = writer.bounds.end
+      if let failed, failed.end != end { break }
+      if let expected, expected.value != end {
+        throw LogError.conflict(id, expectedNext: expected, next: LogOffset(end))
       }
       do {
-        try await writer.commit { transaction in
-          var after = before
-          transaction.records[id] = try change(slot, &after)
-          transaction.bounds[id] = after
-          if after.end > before.end { sentAt = before.end }
-          return true
-        }
-        return before
+        try await commit(records, to: id, with: writer, slot)
+        return LogOffset(end)
       } catch {
-        cause = error
+        failed = (end, error)
         await slot.close()
       }
     }
-    if cause as? LogError != .notLeader {
-      replicator.logger.warning(
-        "writing to a shared partition failed", ["partition": .describing(id), "cause": .error(cause)])
-    }
-    throw sentAt == nil
-      ? .notLeader : .remote("a transaction for \(id) in the Kafka cluster failed: \(cause)")
+    guard let cause = failed?.cause else { throw LogError.notLeader }
+    report(cause, for: id)
+    throw cause
   }
 
-  private func writer(of partition: Partition, _ slot: Slot) async throws -> (KafkaWriter, PartitionBounds) {
+  private func commit(_ records: [Record], to id: PartitionID, with writer: SharedWriter, _ slot: Slot)
+    async throws
+  {
+    slot.busySince = replicator.now
+    defer { slot.busySince = nil }
+    try await writer.commit(records, epoch: replicator.known.epoch, now: replicator.loop.time.wall.milliseconds)
+    try await publish(writer.bounds, of: id)
+  }
+
+  /// Returns the slot's writer, and takes the partition over if there is none. After `LogError.notLeader` nothing has been appended.
+  private func writer(of partition: Partition, _ slot: Slot) async throws(LogError) -> SharedWriter {
+    if let writer = slot.writer { return writer }
     let id = partition.id
-    if let writer = slot.writer, let bounds = writer.bounds[id] { return (writer, bounds) }
-    let writer = try await KafkaWriter(fencing: kafka, partition: id, time: replicator.loop.time)
     do {
-      guard let bounds = try await currentBounds()[id],
-        log.partition(id, ofTopic: bounds.topicID) === partition
-      else { throw LogError.notLeader }
-      writer.bounds = [id: bounds]
-      writer.readBack = { [self] end in _ = try await awaitCopy(to: end) }
+      let writer = try await SharedWriter(takingOver: id, in: kafka) { try await bounds(of: partition) }
       slot.writer = writer
-      slot.epoch = replicator.status.leadership.epoch
-      slot.startsSegment = true
+      try await publish(writer.bounds, of: id)
       replicator.logger.info("writing a shared partition", ["partition": .describing(id)])
-      return (writer, bounds)
+      return writer
     } catch {
-      await writer.close()
-      throw error
+      await slot.close()
+      report(error, for: id)
+      throw .notLeader
     }
+  }
+
+  private func report(_ error: any Error, for id: PartitionID) {
+    if error as? LogError == .notLeader || (error as? KafkaClientError)?.isFenced == true { return }
+    replicator.logger.warning(
+      "writing to a shared partition failed", ["partition": .describing(id), "cause": .error(error)])
   }
 
   /// Returns the bounds as of a read barrier. It waits for the end of an election, so that a change of the
   /// leader fails no append.
-  private func currentBounds() async throws(LogError) -> [PartitionID: PartitionBounds] {
+  private func bounds(of partition: Partition) async throws(LogError) -> PartitionBounds {
     let deadline = replicator.loop.deadline(in: replicator.timing.blockage)
     repeat {
       // A follower that is replaced meanwhile begins with older bounds.
-      if let follower = replicator.follower, (try? await replicator.passBarrier()) != nil,
+      guard let follower = replicator.follower, (try? await replicator.passBarrier()) != nil,
         follower === replicator.follower
-      {
-        return follower.bounds
-      }
+      else { continue }
+      // Only the leader may write a partition that it is about to take back. A leader of release 0.1.0 would not read the new ends.
+      guard let bounds = follower.bounds[partition.id], kafka.isShared(partition.id, in: follower.bounds),
+        log.partition(partition.id, ofTopic: bounds.topicID) === partition,
+        partition.mayBeShared || log.acceptsAppends, replicator.known.ownership != nil
+      else { break }
+      return bounds
     } while await replicator.pause(.milliseconds(20)) && !isClosed && replicator.now < deadline
     throw .notLeader
+  }
+
+  /// Writes the end of a partition to `varve.leader`, and waits until this node has read it. Concurrent calls share a request.
+  private func publish(_ bounds: PartitionBounds, of id: PartitionID) async throws {
+    let publication = nextPublication
+    let index = publication.messages.count
+    publication.messages.append(try kafka.message(.end(id, bounds)))
+    await publishing.lock()
+    if publication.offsets == nil {
+      nextPublication = Publication()
+      publication.offsets = await Result { try await send(publication.messages) }
+    }
+    publishing.unlock()
+    guard let offsets = try publication.offsets?.get() else { preconditionFailure("the request has ended") }
+    _ = try await awaitCopy(to: offsets[index] + 1)
+  }
+
+  private func send(_ messages: [KafkaMessage]) async throws -> [Int64] {
+    let producer = try publisher.take() ?? kafka.plainProducer()
+    do {
+      let offsets = try await producer.send(messages)
+      publisher = producer
+      return offsets
+    } catch {
+      await producer.close()
+      throw error
+    }
   }
 
   // MARK: Waiting for the node's copy
@@ -222,56 +252,13 @@ final class SharedWriters: @unchecked Sendable {
   }
 
   /// Returns when the log has all changes before an offset of `varve.leader`.
-  ///
-  /// - Parameter fences: true to end the transactions that hold the reader up. Writers that are alive take over again.
-  func awaitCopy(to end: Int64, fences: Bool = false) async throws -> KafkaFollower {
-    let loop = replicator.loop
+  func awaitCopy(to end: Int64) async throws -> KafkaFollower {
     let condition = AsyncCondition(replicator.loop)
-    var stall = loop.deadline(in: Self.stallMaximum)
     defer { copyWaiters.removeAll { $0 === condition } }
     while true {
       if let follower = replicator.follower, follower.copiedEnd >= end { return follower }
       copyWaiters.append(condition)
-      switch await condition.wait(until: fences ? stall : .never) {
-      case .woken: continue
-      case .cancelled: throw CancellationError()
-      case .timedOut: await fenceAll(ifStuckBefore: end)
-      }
-      stall = loop.deadline(in: Self.stallMaximum)
-    }
-  }
-
-  private func fenceAll(ifStuckBefore end: Int64) async {
-    guard let follower = replicator.follower else { return }
-    do {
-      guard try await follower.committedEnd() < end else { return }
-      replicator.logger.warning("ending the open transactions of shared partitions")
-      try await kafka.fenceWriters(of: kafka.sharedPartitions(in: follower.bounds))
-    } catch {
-      replicator.logger.warning("ending open transactions failed", ["cause": .error(error)])
-    }
-  }
-}
-
-extension KafkaLog {
-  /// The maximum number of concurrent fences. Each fence takes a client with its threads.
-  static let fencesMaximum = 16
-
-  func sharedPartitions(in bounds: [PartitionID: PartitionBounds]) -> [PartitionID] {
-    configuration.sharedTopics.flatMap { topic in
-      let partitions = Array((0...).lazy.map { PartitionID(topic, $0) }.prefix { bounds[$0] != nil })
-      return partitions.count > 1 ? partitions : []
-    }
-  }
-
-  /// Fences the writers of the shared partitions among `partitions`, which also ends their open transactions.
-  func fenceWriters(of partitions: [PartitionID]) async throws {
-    try await withThrowingTaskGroup(of: Void.self) { group in
-      for (index, id) in partitions.filter({ configuration.sharedTopics.contains($0.topic) }).enumerated() {
-        if index >= Self.fencesMaximum { try await group.next() }
-        group.addTask { try await self.fence(id).close() }
-      }
-      try await group.waitForAll()
+      if await condition.wait(until: .never) == .cancelled { throw CancellationError() }
     }
   }
 }

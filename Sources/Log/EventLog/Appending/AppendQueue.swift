@@ -224,9 +224,13 @@ struct AppendQueue: ~Copyable {
 
   /// Validates records for a shared partition, which bypass the queue. Returns nil if the records are
   /// acceptable.
-  func refusal(ofShared records: [Record], wall: Int64) -> LogError? {
+  func refusal(ofShared records: [Record], _ options: AppendOptions, wall: Int64) -> LogError? {
     if case .refusing(let error) = status { return error }
     if records.isEmpty { return .noRecords }
+    if settings.guardedBy != options.acceptedBy { return guardRefusal }
+    if settings.cleanup.compacts && records.contains(where: { $0.key == nil }) {
+      return .keyRequired(partition)
+    }
     return records.withUnsafeBufferPointer { records in
       validate(
         arena.placement(

@@ -50,6 +50,7 @@ public struct PartitionCut: Sendable {
   /// The segments that hold the records of the cut. Their files stay unchanged only within
   /// `EventLog.withoutMaintenance`.
   public var segments: [Segment] {
+    if partition.isTracked { return [] }
     let directory = partition.directory
     let all = partition.table.segments
     let start = all.last { $0.base <= first }?.base ?? 0

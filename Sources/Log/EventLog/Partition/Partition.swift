@@ -9,7 +9,8 @@ public final class Partition: Sendable {
   public let id: PartitionID
   let topicID: UUID
   /// True for a shared partition, which any node of the cluster may write, and which has no leader.
-  public let isWrittenByAllNodes: Bool
+  let isShared: LockedValue<Bool>
+  let demand = LockedValue(ReadDemand())
 
   let queue: LockedValue<AppendQueue>
   let table: SegmentTable
@@ -55,7 +56,9 @@ public final class Partition: Sendable {
   ) throws(LogError) {
     id = directory.partition
     self.topicID = topicID
-    isWrittenByAllNodes = settings.partitions > 1 && shared.sharedTopics.contains(directory.partition.topic)
+    let isAlwaysShared = settings.partitions > 1 && shared.sharedTopics.contains(directory.partition.topic)
+    isShared = LockedValue(isAlwaysShared)
+    if isAlwaysShared { shared.replica?.hasSharedPartitions.withLock { $0 = true } }
     self.shared = shared
     // Only committed records of the topic list are applied.
     let committed = shared.replica?.record.withLock { directory.partition.topic.isInternal ? $0.applied : 0 }
@@ -226,6 +229,7 @@ extension Partition {
       }
       switch outcome {
       case .appended(let receipt): return receipt
+      case .failed(.notLeader) where isWrittenByAllNodes: return try await appendShared(records, options)
       case .failed(let error): throw error
       case .capacityAvailable: try await awaitCapacity(options)
       }
@@ -423,7 +427,9 @@ extension Partition {
   }
 
   /// The offset of the next append. Earlier records may not be durable yet.
-  public var nextOffset: LogOffset { queue.withLock { LogOffset($0.nextOffset) } }
+  public var nextOffset: LogOffset {
+    LogOffset((table.remote == nil ? nil : table.trackedEnd) ?? queue.withLock { $0.nextOffset })
+  }
 
   /// Waits until there is a durable record at `offset` or later.
   ///

@@ -77,6 +77,8 @@ public struct BatchReader: Sendable {
         if nextOffset >= knownEnd { return nil }
         // The block may contain data from beyond the old end, which was incomplete when it was read.
         if segment?.info.bytes == nil { block = ByteBuffer() }
+        // The node may have stopped copying the partition, so that the open segment has not got the new records.
+        if source.remote != nil && source.remoteOffsets.contains(nextOffset.value) { segment = nil }
       }
       if let (store, range) = try dueFetch() {
         try take(store.batchesBlocking(in: range), of: range)

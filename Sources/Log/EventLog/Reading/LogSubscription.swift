@@ -71,7 +71,10 @@ public struct LogSubscription: Sendable {
   private mutating func readOnce<Output: Sendable>(
     _ body: @escaping @Sendable (inout BatchReader) throws(LogError) -> Output
   ) async throws(LogError) -> Output {
-    if partition.table.remote != nil { try await reader.prefetch() }
+    if partition.table.remote != nil {
+      partition.demand.withLock { $0.recordRead(at: partition.shared.time.monotonic) }
+      try await reader.prefetch()
+    }
     if reader.canReadInline(partition.table) { return try body(&reader) }
     let current = reader
     let (advanced, output) = try await partition.shared.pool.perform { () throws(LogError) in

@@ -20,8 +20,10 @@ public protocol ReplicationDelegate: AnyObject, Sendable {
   /// outcome is unknown.
   func append(_ records: [Record], to partition: Partition, at expected: LogOffset?) async throws(LogError)
     -> LogOffset
-  /// Gives all nodes the first offset of the leader's shared partition, and lets the next records begin a segment.
-  func takeOver(_ partition: Partition) async throws(LogError)
+  /// See `Partition.takeOver`. The next records begin a segment.
+  func takeOver(_ partition: Partition, isForced: Bool) async throws(LogError)
+  /// See `Partition.share`.
+  func share(_ partition: Partition) async throws(LogError)
   /// The other copies of a partition that can be read now, best first.
   func sources(of partition: Partition) -> [CopySource]
   /// Requests that the log be opened again. It is called on any thread, and must not block.
@@ -39,7 +41,8 @@ extension ReplicationDelegate {
     throw .notLeader
   }
 
-  public func takeOver(_ partition: Partition) async throws(LogError) { throw .notLeader }
+  public func takeOver(_ partition: Partition, isForced: Bool) async throws(LogError) { throw .notLeader }
+  public func share(_ partition: Partition) async throws(LogError) { throw .notLeader }
 }
 
 /// The state that all partitions of a replicated log share.
@@ -60,6 +63,8 @@ final class ReplicaState: Sendable {
   /// True once the leader accepts appends. It is still false while a new leader appends only to the internal
   /// topic, in order to begin timelines.
   let isLeading = LockedValue(false)
+  /// True once a partition has been shared in this process.
+  let hasSharedPartitions = LockedValue(false)
   /// The number and total duration of the syncs since the last call of `takeSyncs`.
   let syncs = LockedValue((count: 0, time: Duration.zero))
   let catalogue: LockedValue<Catalogue>
@@ -118,12 +123,7 @@ extension EventLog {
 
   /// True if other nodes can commit records without this node, so that only the barrier makes its copy
   /// current.
-  public var mayLag: Bool {
-    !acceptsAppends
-      || state.withLock { state in
-        shared.sharedTopics.contains { state.topics[$0]?.partitions[0].isWrittenByAllNodes == true }
-      }
-  }
+  public var mayLag: Bool { !acceptsAppends || shared.replica?.hasSharedPartitions.withLock { $0 } == true }
 
   /// The partition of the internal topic.
   public var topicList: Partition { metadata }

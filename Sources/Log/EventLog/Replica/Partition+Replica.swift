@@ -128,6 +128,7 @@ extension Partition {
         shortage = error
       }
       let (headers, end) = try partition.validate(update)
+      partition.demand.withLock { $0.recordCopy(bytes: update.batches.count) }
       operations.append((partition, .append(update, headers: headers)))
       ends.append(end)
     }
@@ -178,11 +179,15 @@ extension Partition {
   /// Performs an operation while maintenance is suspended. The operation recovers the partition, and recovery
   /// would mistake a running compaction for an interrupted compaction.
   func performWithoutMaintenance(_ operation: ReplicaOperation) async throws(LogError) {
-    // Recovery needs a checkpoint, which is made here because it would hold up all partitions on the writer
-    // thread. An error is ignored, because recovery reports it.
-    _ = try await shared.pool.perform { [self] () throws(LogError) in try? shared.writeAhead.release(id) }
+    try await releaseWriteAhead()
     try await withoutMaintenance { () throws(LogError) in try await perform(operation) }
     shared.readers.removeAll(of: table)
+  }
+
+  /// Makes the checkpoint that a recovery needs, which would hold up all partitions on the writer thread. An error is ignored, because
+  /// the recovery reports it.
+  func releaseWriteAhead() async throws(LogError) {
+    _ = try await shared.pool.perform { [self] () throws(LogError) in try? shared.writeAhead.release(id) }
   }
 
   /// Runs `body` while nothing else replaces or removes the partition's files.

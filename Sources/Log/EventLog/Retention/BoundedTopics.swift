@@ -38,7 +38,7 @@ extension Partition {
   /// Returns when all records so far are in sealed segments.
   public func seal() async throws(LogError) {
     let end = extent(.written).end
-    try await takeOverIfShared()
+    try await takeOver()
     if segmentStart(of: nextOffset) < end { updateWriterRequests { $0.seal = true } }
     while segmentStart(of: nextOffset) < end {
       // This throws if the partition has stopped.

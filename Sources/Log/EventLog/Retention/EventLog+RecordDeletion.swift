@@ -16,6 +16,8 @@ extension EventLog {
     let (partition, start) = try await withLock { () throws(LogError) in
       let partition = try self.partition(id)
       guard self.acceptsAppends else { throw .notLeader }
+      await partition.replacing.lock()
+      defer { partition.replacing.unlock() }
       let start = try await self.shared.pool.perform { () throws(LogError) in
         try partition.table.deleteRecords(before: offset)
       }
@@ -27,7 +29,6 @@ extension EventLog {
     } orElse: {
       // The log is closing. Retention runs again when it is open.
     }
-    try await partition.takeOverIfShared()
     // The followers store the new start before they echo the barrier.
     shared.replica?.noteProgress(of: id)
     try await passBarrier()
@@ -46,6 +47,7 @@ extension SegmentTable {
       throw .offsetOutOfRange(directory.partition, requested: start, first: extent.first, end: extent.end)
     }
     if start <= extent.first { return extent.first }
+    if recordTrackedLogStart(start.value) { return start }
     do throws(FileError) { try LogStart.replace(with: start.value, in: directory) } catch {
       throw .file(error)
     }

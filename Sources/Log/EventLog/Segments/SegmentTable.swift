@@ -27,6 +27,8 @@ final class SegmentTable: BatchSource {
     var first: Int64
     var writtenEnd: Int64
     var highWatermark: Int64
+    /// The end of a tracked partition, which hides its local segments from readers.
+    var trackedEnd: Int64?
     /// The first offset of the oldest open transaction.
     var firstOpenTransaction: Int64?
     var aborted: AbortedTransactions
@@ -50,7 +52,12 @@ final class SegmentTable: BatchSource {
     var isRetired = false
 
     var remoteOffsets: Range<Int64> {
-      RemoteStart.offsets(from: history.remoteStart, deletedBefore: history.deletedBefore, localStart: first)
+      RemoteStart.offsets(
+        from: history.remoteStart, deletedBefore: history.deletedBefore, localStart: trackedEnd ?? first)
+    }
+
+    func end(_ isolation: ReadIsolation) -> Int64 {
+      trackedEnd ?? (isolation == .durable ? highWatermark : writtenEnd)
     }
 
     /// Asserts the order of the segments. Lookups search the segments by base offset, and the writer's
@@ -109,16 +116,16 @@ final class SegmentTable: BatchSource {
 
   func extent(_ isolation: ReadIsolation) -> OffsetRange {
     state.withLock { state in
-      let end = isolation == .durable ? state.highWatermark : state.writtenEnd
-      return OffsetRange(
-        first: LogOffset(state.remoteOffsets.lowerBound), end: LogOffset(max(end, state.first)))
+      OffsetRange(
+        first: LogOffset(state.remoteOffsets.lowerBound),
+        end: LogOffset(max(state.end(isolation), state.first)))
     }
   }
 
   /// The offset before which all transactions have ended.
   var lastStableOffset: LogOffset {
     state.withLock { state in
-      LogOffset(max(state.first, min(state.firstOpenTransaction ?? .max, state.highWatermark)))
+      LogOffset(max(state.first, min(state.firstOpenTransaction ?? .max, state.end(.durable))))
     }
   }
 
@@ -147,7 +154,7 @@ final class SegmentTable: BatchSource {
   func segment(of offset: Int64) -> ReadableSegment? {
     state.withLock { state in
       let index = state.segments.partitionPoint { $0.base <= offset }
-      return index == 0 ? nil : Self.readable(index - 1, in: state)
+      return index == 0 || state.trackedEnd != nil ? nil : Self.readable(index - 1, in: state)
     }
   }
 
@@ -426,6 +433,31 @@ final class SegmentTable: BatchSource {
     return woken
   }
 
+  // MARK: Tracking
+
+  var trackedEnd: Int64? { state.withLock { $0.trackedEnd } }
+
+  func beginTracking() { state.withLock { $0.trackedEnd = $0.highWatermark } }
+
+  func endTracking() { state.withLock { $0.trackedEnd = nil } }
+
+  /// Raises the end of a tracked partition. The caller sends the returned notifications.
+  func recordTracked(end: Int64) -> ContiguousArray<RecordNotification> {
+    state.withLock { state in
+      guard end > state.trackedEnd ?? .max else { return [] }
+      state.trackedEnd = end
+      return Self.wake(.durable, in: &state) + Self.wake(.written, in: &state)
+    }
+  }
+
+  /// Hides the records before `offset` if the partition is tracked, and returns false otherwise. Only the remote store keeps the offset.
+  func recordTrackedLogStart(_ offset: Int64) -> Bool {
+    state.withLock { state in
+      if state.trackedEnd != nil { state.history.deletedBefore = max(state.history.deletedBefore, offset) }
+      return state.trackedEnd != nil
+    }
+  }
+
   // MARK: Waiting at the end
 
   /// Maximum number of waiting readers.
@@ -441,8 +473,7 @@ final class SegmentTable: BatchSource {
     await withTaskCancellationHandler {
       await suspend { (waiter: Waiter<Void>) in
         let mustWait = state.withLock { state in
-          let end = isolation == .durable ? state.highWatermark : state.writtenEnd
-          if end > offset.value || state.isClosed || Task.isCancelled { return false }
+          if state.end(isolation) > offset.value || state.isClosed || Task.isCancelled { return false }
           if state.tails.count >= Self.tailsMaximum {
             failure.withLock { $0 = .overloaded(directory.partition, queuedBytesMaximum: 0) }
             return false
@@ -457,7 +488,7 @@ final class SegmentTable: BatchSource {
     }
     if let error = failure.withLock({ $0 }) { throw error }
     if Task.isCancelled { throw .cancelled }
-    if state.withLock({ $0.isClosed && $0.highWatermark <= offset.value }) { throw .closed }
+    if state.withLock({ $0.isClosed && $0.end(.durable) <= offset.value }) { throw .closed }
   }
 
   /// Calls `function` once there is a durable record at or after `offset`, or the partition is closed.
@@ -466,7 +497,7 @@ final class SegmentTable: BatchSource {
   ///   already.
   func notify(from offset: Int64, _ function: @escaping @Sendable () -> Void) -> UInt64? {
     state.withLock { state in
-      if state.highWatermark > offset || state.isClosed || state.tails.count >= Self.tailsMaximum {
+      if state.end(.durable) > offset || state.isClosed || state.tails.count >= Self.tailsMaximum {
         return nil
       }
       state.nextTicket += 1

@@ -46,6 +46,7 @@ struct PartitionBounds: Hashable, Sendable {
   var totals = RunningTotals()
   var producersEnd: Int64 = 0
   var partCounts: [UInt32] = []
+  var isShared = false
 
   /// True if Kafka compacts the topic, or once did.
   var isCompacted: Bool { sparseEnd == .max }
@@ -56,6 +57,8 @@ enum LeaderRecord: Hashable, Sendable {
   case installation(Installation)
   case heartbeat(successor: PeerID?)
   case bounds(PartitionID, PartitionBounds?)
+  /// The bounds after a commit of the writer of a shared partition.
+  case end(PartitionID, PartitionBounds?)
   case announcement(PeerID, HostPort?)
   /// A read barrier. Only its offset matters, so readers skip it.
   case barrier
@@ -64,6 +67,7 @@ enum LeaderRecord: Hashable, Sendable {
   /// The range of valid offsets. It leaves space to add the length of any batch.
   static let offsets: ClosedRange<Int64> = 0...1 << 60
   private static let boundsPrefix = "bounds/"
+  private static let endPrefix = "end/"
   private static let announcementPrefix = "announcement/"
 
   func encoded() throws -> Record {
@@ -79,6 +83,8 @@ enum LeaderRecord: Hashable, Sendable {
       return try record("heartbeat", message)
     case .bounds(let partition, let bounds):
       return try record(Self.boundsPrefix + partition.description, bounds?.message)
+    case .end(let partition, let bounds):
+      return try record(Self.endPrefix + partition.description, bounds?.message)
     case .announcement(let node, let address):
       let message = address.map { address in
         var message = Varve_KafkaLog_V1_Announcement()
@@ -99,12 +105,10 @@ enum LeaderRecord: Hashable, Sendable {
     } else if key == "heartbeat", let value = record.value {
       self = .heartbeat(
         successor: try? PeerID(parsing: Varve_KafkaLog_V1_Heartbeat(serializedBytes: value).successor))
-    } else if key.hasPrefix(Self.boundsPrefix) {
-      let name = String(key.dropFirst(Self.boundsPrefix.count))
-      guard let partition = PartitionID(directoryName: name) else { return nil }
-      self = .bounds(
-        partition, try record.value.map { try PartitionBounds(Varve_KafkaLog_V1_Bounds(serializedBytes: $0)) }
-      )
+    } else if let prefix = [Self.boundsPrefix, Self.endPrefix].first(where: key.hasPrefix) {
+      guard let partition = PartitionID(directoryName: String(key.dropFirst(prefix.count))) else { return nil }
+      let bounds = try record.value.map { try PartitionBounds(Varve_KafkaLog_V1_Bounds(serializedBytes: $0)) }
+      self = prefix == Self.endPrefix ? .end(partition, bounds) : .bounds(partition, bounds)
     } else if key.hasPrefix(Self.announcementPrefix),
       let node = try? PeerID(parsing: String(key.dropFirst(Self.announcementPrefix.count)))
     {
@@ -164,7 +168,7 @@ extension PartitionBounds {
       endsInGap: message.endsInGap, omitted: message.omitted,
       totals: RunningTotals(
         bytes: message.totalBytes, latest: message.latestTimestamp, excess: message.timestampExcess),
-      producersEnd: message.producersEnd, partCounts: message.partCounts)
+      producersEnd: message.producersEnd, partCounts: message.partCounts, isShared: message.isShared)
     guard
       [first, end, kafkaFirst, kafkaEnd, deletedBefore, purgedEnd, omitted, totals.bytes].allSatisfy(
         LeaderRecord.offsets.contains), first <= end, kafkaFirst <= kafkaEnd, epoch >= 0, sparseEnd >= 0,
@@ -191,6 +195,7 @@ extension PartitionBounds {
     message.totalBytes = totals.bytes
     message.latestTimestamp = totals.latest
     message.partCounts = partCounts
+    message.isShared = isShared
     return message
   }
 }

@@ -42,9 +42,8 @@ struct RecordSplitter {
     var replaced = 0
     if let key = record.key {
       let digest = SHA256.hash(key)
-      let group = digest.withUnsafeBytes { Int($0[0]) }
-      if bounds.partCounts.isEmpty { bounds.partCounts = Array(repeating: 0, count: Self.keyGroups) }
-      bounds.partCounts[group] = max(bounds.partCounts[group], UInt32(count))
+      let group = Self.group(of: digest)
+      Self.note(parts: count, inGroups: [group], &bounds)
       name = "varve/\(stamp.topicID)/\(digest)"
       replaced = bounds.isCompacted ? Int(bounds.partCounts[group]) : 0
     }
@@ -62,6 +61,21 @@ struct RecordSplitter {
     let key = hasLongKey ? nil : record.key
     records.append(part(0, key: key ?? ByteBuffer(name), value: record.value == nil ? nil : ByteBuffer()))
   }
+
+  /// Notes the number of parts of a record in the bounds, given its closing record. A closing record with a stand-in for a long key
+  /// counts for all groups.
+  static func note(parts count: Int, of closing: Record, in bounds: inout PartitionBounds) {
+    guard let key = closing.key else { return }
+    let isStandIn = String(validating: key)?.hasPrefix("varve/\(bounds.topicID)/") == true
+    note(parts: count, inGroups: isStandIn ? Array(0..<keyGroups) : [group(of: SHA256.hash(key))], &bounds)
+  }
+
+  private static func note(parts count: Int, inGroups groups: [Int], _ bounds: inout PartitionBounds) {
+    if bounds.partCounts.isEmpty { bounds.partCounts = Array(repeating: 0, count: keyGroups) }
+    for group in groups { bounds.partCounts[group] = max(bounds.partCounts[group], UInt32(count)) }
+  }
+
+  private static func group(of digest: Digest<SHA256>) -> Int { digest.withUnsafeBytes { Int($0[0]) } }
 
   private static func content(of record: Record) -> ByteBuffer {
     var bytes = ByteBuffer()

@@ -15,6 +15,13 @@ enum CacheStart: Equatable {
   /// requests to Kafka.
   private static let copiedBytesMaximum = 8 << 20
 
+  /// True if a node can do without all records of a partition. Other compacted topics stay whole, because a projection compares the
+  /// progress of their compaction with its own position.
+  static func mayTrack(_ bounds: PartitionBounds, isChangeTopic: Bool) -> Bool {
+    let sparseEnd = isChangeTopic && bounds.isCompacted ? 0 : bounds.sparseEnd
+    return max(bounds.producersEnd, sparseEnd) <= bounds.first && bounds.first < bounds.end
+  }
+
   /// - Parameter cacheBytes: nil if the partition stays whole.
   init(_ local: ReplicaProgress, _ bounds: PartitionBounds, cacheBytes: Int?) {
     let lacksRecords = local.first > max(bounds.first, bounds.deletedBefore, local.deletedBefore)

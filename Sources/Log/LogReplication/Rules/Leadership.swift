@@ -29,6 +29,8 @@ public struct Leadership: Hashable, Sendable {
   /// The replicas that have synced every committed record. Only they can become leader.
   public var inSync: [Member]
   public var roster: Roster
+  /// Nil with etcd, and on Kafka until a release after 0.1.0 has led.
+  public var ownership: Ownership?
   var unknownFields = UnknownFields()
 
   /// The fields of newer releases. They are written back, because a swap compares the whole value.
@@ -50,18 +52,6 @@ public struct Leadership: Hashable, Sendable {
     case .readOnly(.damaged(let damage)): damage.partition.topic != .metadata
     case .readOnly, .stopped: roster.dataNodes.count == 1
     }
-  }
-
-  /// The node that should decide the commands of a partition. The nodes in sync take turns, and the leader
-  /// has the first partition.
-  ///
-  /// Nodes need not agree on this, since the leader appends a node's events only if they were decided on all
-  /// earlier events.
-  public func leader(ofPartition index: Int) -> PeerID {
-    let others = roster.nodes.map(\.id).filter { id in id != leader.node && inSync.contains { $0.node == id }
-    }
-    let turn = index % (others.count + 1)
-    return turn == 0 ? leader.node : others[turn - 1]
   }
 
   /// The value of a new or recovered cluster, whose first node then campaigns.

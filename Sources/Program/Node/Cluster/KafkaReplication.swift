@@ -73,7 +73,7 @@ struct KafkaReplication: ReplicationEngine {
     let stored = LockedValue(try await pool.perform { [directory] in try directory.kafkaTime() })
     let replicator = try KafkaReplicator(
       options, advertised: own.address, log: log, in: kafka, currentAt: stored.withLock { $0 },
-      logger: scope.logger, registry: scope.metrics
+      mayTrack: mayTrack, logger: scope.logger, registry: scope.metrics
     ) { [restart = member.restart] _ in restart.restart() }
     membership.attach(replicator)
     scope.every(.seconds(1), "kafka-time") { [directory] in
@@ -92,6 +92,16 @@ struct KafkaReplication: ReplicationEngine {
       replicator.restart(because: "this node was removed from the cluster, and joins again")
     }
     return replicator
+  }
+
+  /// With tables in PostgreSQL, only the owner of a projection needs its events and its changes. Every node reads the node's own topics.
+  private var mayTrack: @Sendable (TopicName) -> Bool {
+    let reserved = node.reservedNames
+    return { [sharesTables = node.sharesTablesInCluster] topic in
+      let isOwn = reserved.contains(topic: topic.text) || reserved.internalTopics.contains(topic.text)
+      let isOfProjection = [TopicName.changesPrefix, TopicName.orderPrefix].contains(where: topic.text.hasPrefix)
+      return sharesTables && (isOfProjection || !isOwn)
+    }
   }
 
   /// The brokers are not the node's to supervise.

@@ -64,7 +64,7 @@ package struct SyncFeature: NodeFeature {
       guard let replicator = replicator.withLock({ $0 }), case let status = replicator.status,
         status.activeLeader != nil
       else { return 0 }
-      return Double((0..<partitions).count { status.leadership.leader(ofPartition: $0) == replicator.id })
+      return Double((0..<partitions).count { status.leadership.owner(of: $0, in: SyncDomain.topicText) == replicator.id })
     }
   }
 
@@ -85,6 +85,11 @@ package struct SyncFeature: NodeFeature {
     replicator.withLock { $0 = replication?.replicator }
     let fitness = replication?.control.fitness
     try await cluster?.proposals.connect(spaces, scope) { fitness?.lacksDatabase == true }
+    if cluster != nil, spaces.isSpread, let assigner = replication?.replicator as? any PartitionAssigner {
+      try await scope.whenLeading {
+        try await assigner.spread(SyncDomain.topicText, partitions: configuration.partitions)
+      }
+    }
     let logger = scope.logger
     let time = scope.time
     let fileSystem = scope.context.fileSystem

@@ -39,8 +39,8 @@ where Decider.Command: Codable, Decider.DomainError: Codable {
     let domain = service.domain
     let count = service.positions.count
     service.serveOnFollowers { command, id in
-      let follower =
-        isSpread ? forwarding.follower(leading: domain.partition(of: command, among: count)) : nil
+      let partition = domain.partition(of: command, among: count)
+      let follower = isSpread ? forwarding.follower(owning: partition, in: domain.name.text) : nil
       if follower == nil && forwarding.isLeading { return nil }
       let provenance = ProposalProvenance(actor: Provenance.current.actor)
       return await send(Proposal(command: command, id: id, provenance: provenance), preferring: follower)

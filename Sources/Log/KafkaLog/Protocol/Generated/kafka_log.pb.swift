@@ -94,8 +94,11 @@ struct Varve_KafkaLog_V1_Heartbeat: Protobuf.Message {
   ])
 }
 
-/// The value of the key `bounds/TOPIC-PARTITION`. It ends every transaction that changes the partition. Offsets are those of the
-/// nodes' logs, unless their names say otherwise.
+/// The value of the key `bounds/TOPIC-PARTITION`. It ends every transaction of the leader that changes the partition. Offsets are those
+/// of the nodes' logs, unless their names say otherwise.
+///
+/// It is also the value of the key `end/TOPIC-PARTITION`, which the writer of a shared partition sends after its transaction. Of the two
+/// records, the one with the higher `kafka_end` says where the partition ends. Only `bounds/` says where the partition begins.
 struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
   var unknownFields = Protobuf.UnknownStorage()
 
@@ -145,6 +148,9 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
   /// For each first byte of the SHA-256 of a key, the most parts that a record has had. Empty until a record with a key is split.
   var partCounts: [UInt32] = []
 
+  /// True if any node may write the partition. The partitions of `sync` are shared without it, if there are several.
+  var isShared: Bool = false
+
   private var _topicID: ByteBuffer?
 
   init() {}
@@ -166,10 +172,11 @@ struct Varve_KafkaLog_V1_Bounds: Protobuf.Message {
     .packed(15, .uint32, MemoryLayout<Self>.offset(of: \.partCounts)),
     .plain(20, .int64, MemoryLayout<Self>.offset(of: \.omitted)),
     .plain(21, .int64, MemoryLayout<Self>.offset(of: \.timestampExcess)),
+    .plain(22, .bool, MemoryLayout<Self>.offset(of: \.isShared)),
   ])
 }
 
-/// The value of the key `announcement/NODE`, the only one that is written outside the leader's transactions. A node of the roster
+/// The value of the key `announcement/NODE`, which is written outside the leader's transactions. A node of the roster
 /// gives its new address with it, and any other key asks for an invitation.
 struct Varve_KafkaLog_V1_Announcement: Protobuf.Message {
   var unknownFields = Protobuf.UnknownStorage()
@@ -207,6 +214,9 @@ struct Varve_KafkaLog_V1_Poll: Protobuf.Message {
   /// True if the node is about to take over, and asks all others instead of the leader.
   var isCandidacy: Bool = false
 
+  /// True if the follower is able to own partitions.
+  var takesPartitions: Bool = false
+
   private var _replica: ByteBuffer?
 
   init() {}
@@ -217,6 +227,7 @@ struct Varve_KafkaLog_V1_Poll: Protobuf.Message {
     .plain(3, .bool, MemoryLayout<Self>.offset(of: \.isCurrent)),
     .plain(4, .int64, MemoryLayout<Self>.offset(of: \.lag)),
     .plain(5, .bool, MemoryLayout<Self>.offset(of: \.isCandidacy)),
+    .plain(6, .bool, MemoryLayout<Self>.offset(of: \.takesPartitions)),
   ])
 }
 

@@ -38,8 +38,12 @@ public struct Varve_Replication_V1_Leadership: Protobuf.Message {
 
   public var invitations: [Varve_Replication_V1_Invitation] = []
 
-  /// Rises with a change that older releases must not ignore. They refuse the value then.
+  /// Rises with a change that older releases must not ignore. They refuse the value then. With 1, the log is on Kafka, and the writers
+  /// of shared partitions publish their ends.
   public var format: UInt32 = 0
+
+  /// Sorted by name.
+  public var groups: [Varve_Replication_V1_Group] = []
 
   private var _generation: ByteBuffer?
   private var _leader: Varve_Replication_V1_Member?
@@ -56,6 +60,24 @@ public struct Varve_Replication_V1_Leadership: Protobuf.Message {
     .repeated(7, Varve_Replication_V1_Node.self, MemoryLayout<Self>.offset(of: \.nodes)),
     .repeated(8, Varve_Replication_V1_Invitation.self, MemoryLayout<Self>.offset(of: \.invitations)),
     .plain(9, .uint32, MemoryLayout<Self>.offset(of: \.format)),
+    .repeated(10, Varve_Replication_V1_Group.self, MemoryLayout<Self>.offset(of: \.groups)),
+  ])
+}
+
+/// Partitions that the leader has spread over the nodes: those of the sync server, or of a declared projection.
+public struct Varve_Replication_V1_Group: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var name: String = ""
+
+  /// For each partition, the index of its owner in `nodes`.
+  public var owners: [UInt32] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.replication.v1.Group", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .packed(2, .uint32, MemoryLayout<Self>.offset(of: \.owners)),
   ])
 }
 

@@ -81,6 +81,8 @@ struct ClusterPartitionAppender: PartitionAppender {
   /// Without the read barrier, another node might lead by now, or a new leader's tables might lack the last
   /// events of the former leader.
   func confirmEnd(at next: LogOffset) async throws(LogError) {
+    // A writer that has died may have committed events whose end it has not published.
+    try await log.partition(id).takeOver(isForced: false)
     try await log.passBarrier()
     let end = try log.partition(id).extent().end
     if end > next { throw .conflict(id, expectedNext: next, next: end) }
