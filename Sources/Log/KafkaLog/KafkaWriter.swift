@@ -137,13 +137,13 @@ final class KafkaWriter: @unchecked Sendable {
   }
 
   private func send(_ transaction: Transaction) async throws {
+    let kafka = kafka
     var messages = [try kafka.message(.heartbeat(successor: transaction.successor))]
     var indices: [PartitionID: Range<Int>] = [:]
     for (partition, records) in transaction.records where !records.isEmpty {
       indices[partition] = messages.count..<messages.count + records.count
       messages += records.map { kafka.message($0, to: partition) }
     }
-    let kafka = kafka
     let ranges = indices
     let changed = transaction.bounds
     let changes = transaction.changes

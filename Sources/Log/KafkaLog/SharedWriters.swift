@@ -148,7 +148,7 @@ final class SharedWriters: @unchecked Sendable {
     var failed: (end: Int64, cause: any Error)?
     for _ in 0..<(partition.needsOwner ? 1 : Self.attemptsMaximum) where !Task.isCancelled {
       let writer: SharedWriter
-      do { writer = try await self.writer(of: partition, slot) } catch  where failed != nil { break }
+      do { writer = try await self.writer(of: partition, slot) } catch { break }
       let end = writer.bounds.end
       if let failed, failed.end != end { break }
       if let expected, expected.value != end {

@@ -129,7 +129,7 @@ struct EventRoutes: Sendable {
         hint: "add `guarded` to @from")
     }
     try client.requireEvents(of: [found.input.topic])
-    let partition = try log.partition(PartitionID(found.input.topic, 0))
+    let partition = try log.partition(log.topic(found.input.topic).partition(forKey: ByteBuffer(key)).id)
     var events: [JSONValue] = []
     var bytes: Int = 0
     var last: Int64 = start

@@ -423,6 +423,10 @@ extension EventLog {
           topic: name.text, key: "partitions",
           reason: "it cannot be decreased from \(old.settings.partitions)")
       }
+      if let projection = old.settings.guardedBy, settings.partitions != old.settings.partitions {
+        throw .invalidSetting(
+          topic: name.text, key: "partitions", reason: "it cannot change while \(projection) guards the topic")
+      }
       if settings == old.settings { return try self.topic(name) }
       if !acceptsLoss { try await self.requireRebuilds(from: name, with: settings) }
       var entry = old

@@ -95,7 +95,6 @@ public struct TopicSettings: Hashable, Sendable {
       (Self.segmentBytesMinimum...Self.segmentBytesMaximum).contains(segmentBytes), "segment_bytes",
       "\(segmentBytes) is not within \(Self.segmentBytesMinimum) to \(Self.segmentBytesMaximum)")
     if let guardedBy {
-      try check(partitions == 1, "partitions", "\(guardedBy) can guard only a topic with one partition")
       try check(
         timestampType == .createTime, "timestamp_type", "the guard \(guardedBy) sets the times of the events")
     }

@@ -6,6 +6,8 @@ package import DeclaredProjections
 import Disk
 package import Features
 import KafkaGateway
+import LogReplication
+import Membership
 import NodeTables
 import Observability
 import Projections
@@ -22,8 +24,13 @@ package struct DeclaredFeature: NodeFeature {
     fileprivate let appends: PeerMethod<AppendRequest, AppendRequest.Outcome>
 
     func append(_ request: AppendRequest) async -> AppendRequest.Outcome {
+      let isRepeatable = request.idempotencyKey != nil
       do {
-        return try await appends.callLeader(request, isRepeatable: request.idempotencyKey != nil).response
+        guard let partition = catalogue.guardedPartition(of: request) else {
+          return try await appends.callLeader(request, isRepeatable: isRepeatable).response
+        }
+        return try await appends.callOwner(
+          request, of: partition, in: request.projection, isRepeatable: isRepeatable)
       } catch {
         return .refused(
           .init(
@@ -44,9 +51,11 @@ package struct DeclaredFeature: NodeFeature {
   /// Nil unless the nodes of a cluster share their tables.
   private let buildFailures: PeerMethod<String, String>?
   private var settings = DeclaredSettings()
+  private let hasOwners: Bool
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.projections
+    hasOwners = node.sharesTablesInCluster && node.isOnKafka
     appends = PeerMethod("events", context.calls)
     erasureCalls = PeerMethod("erasure", context.calls)
     divergences = PeerMethod("divergence", context.calls)
@@ -89,6 +98,9 @@ package struct DeclaredFeature: NodeFeature {
           isRequired: isRequired, check: check)
       }
     }
+    let replication = hasOwners ? try await scope.need(ReplicationFeature.self) : nil
+    let assigner = replication?.replicator as? any PartitionAssigner
+    settings.ownership = assigner.map { AssignedProjections(assigner: $0) }
     let loop = try EventLoop.start(name: "declarations", pool: scope.loops.pool, time: scope.time)
     let catalogue = DeclarationRegistry(
       settings, log: log, engine: engine, on: loop, logger: scope.logger, registry: scope.metrics)
@@ -118,12 +130,28 @@ package struct DeclaredFeature: NodeFeature {
       folder.lead(scope, with: catalogue) { try configuration.eventSchemas() }
       scope.every(.seconds(1), "declaration-folder", after: .zero, on: loop) { try await folder.scan() }
     }
-    try await appends.start(scope) { request, _ in try await catalogue.append(request) }
+    try await appends.start(scope, onFollowers: hasOwners) { request, _ in try await catalogue.append(request) }
+    if let assigner { takePartitions(from: assigner, for: catalogue, replication?.control.fitness, scope) }
     try await divergences.start(scope) { [weak catalogue] name, _ in catalogue?.noteDivergence(of: name) }
     try await buildFailures?.start(scope) { [weak catalogue] name, _ in catalogue?.buildFailure(of: name) }
     scope.health.state = health(of: running)
     scope.reportHealth { health(of: running) }
     return running
+  }
+
+  private func takePartitions(
+    from assigner: any PartitionAssigner, for catalogue: DeclarationRegistry, _ fitness: FitnessMonitor?,
+    _ scope: FeatureScope
+  ) {
+    assigner.takePartitions { [weak fitness] in fitness?.lacksDatabase != true }
+    scope.onStop { _ in assigner.takePartitions { false } }
+    scope.spawn {
+      var known: Ownership?
+      for await status in assigner.statuses where status.leadership.ownership != known {
+        known = status.leadership.ownership
+        catalogue.noteOwnership()
+      }
+    }
   }
 
   /// One user's mistake is no reason to take a node out of service, unless the operator says so.
@@ -145,5 +173,22 @@ package struct DeclaredFeature: NodeFeature {
     reasons += missing.sorted().map { "the required projection \($0) is not running" }
     let reason = reasons.joined(separator: "; ")
     return reasons.isEmpty ? .ready : missing.isEmpty ? .degraded(reason: reason) : .notReady(reason: reason)
+  }
+}
+
+/// The declared projections in the cluster's assignment, in which each projection is a group.
+private struct AssignedProjections: ProjectionOwnership {
+  let assigner: any PartitionAssigner
+
+  var hasOtherNodes: Bool { assigner.status.leadership.inSync.count > 1 }
+
+  func ownPartitions(of projection: ProjectionName) -> Set<Int>? {
+    assigner.status.leadership.ownership?.groups[projection.text].map { owners in
+      Set(owners.indices.filter { owners[$0] == assigner.id })
+    }
+  }
+
+  func spread(_ projection: ProjectionName, partitions count: Int) async throws {
+    try await assigner.spread(projection.text, partitions: count)
   }
 }

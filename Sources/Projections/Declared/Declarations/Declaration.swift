@@ -99,6 +99,7 @@ public struct Declaration: Sendable {
   public internal(set) var ignoredTypes: Set<String> = []
   public internal(set) var errorPolicy = ErrorPolicy()
   public internal(set) var isOrderFree = false
+  public internal(set) var partitioning: Partitioning?
   /// By table, and by the database's own name for the constraint.
   public internal(set) var constraintNames: [String: [String: String]] = [:]
   public internal(set) var warnings: [Diagnostic] = []

@@ -39,6 +39,7 @@ extension Declaration {
 
   private func structuralDifference(from old: Declaration) -> String? {
     if inputsFingerprint != old.inputsFingerprint { return "@from has changed" }
+    if partitioning != old.partitioning { return "@partitions has changed" }
     if isOrderFree != old.isOrderFree { return "@order has changed" }
     for (kind, before, after) in [("table", old.tables, tables), ("index", old.indexes, indexes)] {
       let changed = Set(before.map(\.fingerprint)).symmetricDifference(after.map(\.fingerprint))
@@ -97,7 +98,7 @@ extension Declaration {
   /// A digest of the parts that decide which rows a log gives.
   public var rowsFingerprint: String {
     digest(of: [
-      inputsFingerprint, "\(isOrderFree)",
+      inputsFingerprint, partitioning.map { "\($0.count) by \($0.column)" } ?? "\(isOrderFree)",
       digest(of: (tables + indexes).filter(\.affectsRows).map(\.fingerprint).sorted()),
       digest(of: replayedHandlers.flatMap { [$0.replaySelector.description, $0.fingerprint] }),
       digest(of: passedTypes.sorted()),

@@ -14,6 +14,7 @@ struct DeclarationParser {
 
   private static let directives = [
     "from", "on", "require", "decide", "ignore", "errors", "order", "query", "changes", "timer", "call",
+    "partitions",
   ]
 
   private var declaration: Declaration
@@ -60,6 +61,12 @@ struct DeclarationParser {
     }
     for (directive, _) in all("order", maximum: 1) {
       do { try parseOrder(directive) } catch { errors.append(error) }
+    }
+    for (directive, _) in all("partitions", maximum: 1) where errors.isEmpty {
+      let parser = PartitioningParser(
+        directive: directive, declaration: declaration, checker: checker, tableOffsets: tableOffsets)
+      do { declaration.partitioning = try parser.parse(reporting: &errors) } catch { errors.append(error) }
+      declaration.isOrderFree = true
     }
     guard errors.isEmpty else { throw DeclarationError(declaration.name.text, errors, in: declaration.text) }
     declaration.schema.inputs = declaration.inputs

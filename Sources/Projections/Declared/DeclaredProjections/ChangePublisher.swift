@@ -81,6 +81,7 @@ final class ChangePublisher {
   private let name: TopicName
   private let stamp: String
   private let isOrderFree: Bool
+  private let isOwner: Bool
   private var hasStamp: Bool
   private var mark = ChangeMark()
   private var markEnd = LogOffset.zero
@@ -88,10 +89,12 @@ final class ChangePublisher {
   private var committed: Positions?
   /// No change before these positions ends a commit, because the topic has a part of a commit that reaches them.
   private var interrupted: Positions = [:]
-  /// Set once this node leads.
+  /// Set once this node publishes the changes.
   private var topic: ChangeTopic?
 
-  init(of relation: Relation, in tables: OpenGeneration, _ state: TablesState, log: EventLog) throws {
+  /// - Parameter isOwner: true if this node publishes the changes whether or not it leads.
+  init(of relation: Relation, in tables: OpenGeneration, _ state: TablesState, isOwner: Bool, log: EventLog) throws {
+    self.isOwner = isOwner
     let declaration = tables.declaration
     self.relation = relation
     self.tables = tables
@@ -121,7 +124,7 @@ final class ChangePublisher {
   /// Publishes the differences between the table and the topic if there may be any, and returns their number. Call it between
   /// transactions.
   func reconcile(at positions: Positions) async throws -> Int {
-    guard let topic = try await topicIfLeading() else {
+    guard let topic = try await topicIfPublishing() else {
       try await stampIfPublished(positions)
       return 0
     }
@@ -131,9 +134,10 @@ final class ChangePublisher {
     try await tables.store.change { try await diff.compare(with: $0.reader) }
     var new = ChangeMark(at: positions.tokens)
     new.stamp = stamp
-    let count = try await diff.publish(
-      ChangeOrigin(at: positions.tokens, generation: tables.generation.version),
-      endingWith: [new.recordHeader])
+    let origin = ChangeOrigin(at: positions.tokens, generation: tables.generation.version)
+    let count = try await topic.partition.appendingAsOwner {
+      try await diff.publish(origin, endingWith: [new.recordHeader])
+    }
     let end = ConsistencyToken(topic.partition.id, next: topic.partition.extent().end).text(in: log)
     try await tables.store.write { tables throws(DatabaseError) in
       try setStamp(true, tables.writer)
@@ -173,7 +177,7 @@ final class ChangePublisher {
     let loop = tables.store.loop
     let deadline = loop.deadline(in: Self.patience)
     while true {
-      if let topic = try await topicIfLeading() {
+      if let topic = try await topicIfPublishing() {
         try setStamp(mark.stamp == stamp, writer)
         return try await append(
           changes.filter { !mark.covers($0.place, of: $0.partition) }, at: positions, to: topic)
@@ -232,15 +236,15 @@ final class ChangePublisher {
           mark.stamp = ""
         }
       }
-      try await topic.partition.append(records)
+      _ = try await topic.partition.appendingAsOwner { try await topic.partition.append(records) }
       records = []
       bytes = 0
     }
     return changes.count
   }
 
-  private func topicIfLeading() async throws -> ChangeTopic? {
-    guard topic == nil, log.acceptsAppends else { return topic }
+  private func topicIfPublishing() async throws -> ChangeTopic? {
+    guard topic == nil, isOwner || log.acceptsAppends else { return topic }
     let opened = try await ChangeTopic(
       of: relation, by: filters, in: revision.name, from: revision.topics, log: log)
     let last = try await opened.lastRecord()

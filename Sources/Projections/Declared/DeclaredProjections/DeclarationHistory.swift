@@ -69,8 +69,9 @@ public struct Revision: Equatable, Sendable {
   public var text: String { event.text }
   public var actor: String { event.actor }
   public var milliseconds: Int64 { event.timeMs }
-  /// The offset of the first event that the guard has accepted; nil if the revision has no guard.
-  public var guardedFrom: Int64? { event.hasGuardedFrom ? event.guardedFrom : nil }
+  /// For each partition, the offset of the first event that the guard has accepted; nil if the revision has no guard.
+  public var guardedFrom: [Int64]? { event.hasGuardedFrom ? [event.guardedFrom] + event.furtherGuardedFrom : nil }
+
   /// The offsets of a guarded topic whose events no guard has accepted.
   var foreignOffsets: [Range<Int64>] {
     guard event.hasForeignEvents else { return [] }
@@ -80,8 +81,15 @@ public struct Revision: Equatable, Sendable {
   var guardedTopicID: String? { event.hasGuardedFrom ? event.sources.first?.topicID : nil }
 
   /// True if a guard has accepted the event at an offset, so that `@errors` does not apply to the event.
-  func isAccepted(_ offset: Int64) -> Bool {
-    offset >= guardedFrom ?? .max && !foreignOffsets.contains { $0.contains(offset) }
+  func isAccepted(_ offset: Int64, of partition: PartitionID) -> Bool {
+    guard event.hasGuardedFrom else { return false }
+    let first = partition.index == 0 ? event.guardedFrom : event.furtherGuardedFrom.dropFirst(partition.index - 1).first
+    return offset >= first ?? .max && !foreignOffsets.contains { $0.contains(offset) }
+  }
+
+  /// True if tables have stopped at an event that a guard has accepted.
+  func isAccepted(_ stop: ProjectionFailure?) -> Bool {
+    stop.map { isAccepted($0.offset.value, of: $0.partition) } ?? false
   }
 
   init(_ event: ProjectionDeclared) throws {
@@ -148,7 +156,7 @@ public struct Revision: Equatable, Sendable {
 
 /// The declarations in a log.
 public struct DeclarationHistory: Sendable {
-  /// The last revision that has guarded a topic, and the end of the topic at that time. A later guard of any name continues from here.
+  /// The last revision that has guarded a topic, and the sum of the topic's ends at that time. A later guard of any name continues from here.
   struct FormerGuard: Sendable {
     let revision: Revision
     let end: Int64
@@ -175,7 +183,7 @@ public struct DeclarationHistory: Sendable {
     /// The revision that was withdrawn since the last declaration.
     fileprivate(set) var withdrawal: Withdrawal?
     /// The ends that the guarded topic had when revisions were activated, by their numbers.
-    fileprivate var firstDecisions: [Int: Int64] = [:]
+    fileprivate var firstDecisions: [Int: [Int64]] = [:]
 
     public var latest: Revision { revisions[revisions.count - 1] }
     public var isDropped: Bool { drop != nil }
@@ -190,8 +198,8 @@ public struct DeclarationHistory: Sendable {
         && erasedBefore <= activated
     }
 
-    /// The offset from which a revision's own guard has accepted the events; nil for a candidate.
-    func firstDecision(of revision: Revision) -> Int64? {
+    /// For each partition, the offset from which a revision's own guard has accepted the events; nil for a candidate.
+    func firstDecisions(of revision: Revision) -> [Int64]? {
       revision.number > activated ? nil : firstDecisions[revision.number] ?? revision.guardedFrom
     }
 
@@ -385,7 +393,7 @@ public struct DeclarationHistory: Sendable {
       }
     } else if let event = try RevisionActivated(record), let name = ProjectionName(event.projection) {
       if event.hasGuardedEnd { recordEnd(ofGuard: entries[name]?.active, at: event.guardedEnd) }
-      if event.hasFirstDecision { entries[name]?.firstDecisions[Int(event.revision)] = event.firstDecision }
+      if event.hasFirstDecision { entries[name]?.firstDecisions[Int(event.revision)] = [event.firstDecision] + event.furtherFirstDecisions }
       entries[name]?.activated = Int(event.revision)
     } else if let event = try ProjectionDropped(record), let name = ProjectionName(event.projection) {
       if proposal?.projections.contains(name.text) == true {

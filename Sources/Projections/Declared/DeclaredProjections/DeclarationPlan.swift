@@ -1,3 +1,4 @@
+import CommandLine
 import Core
 import Database
 import Declarations
@@ -99,6 +100,7 @@ public struct DeclarationPlan: Sendable {
         "\(topic) is another program's topic, so it cannot be guarded, take rejected events, or have captured rows"
       )
     }
+    try requirePartitions(in: log)
     try checkGuard(context)
     for case let target? in declaration.dueWork.map(\.target)
     where context.settings.targets[target] == nil && !options.rebuilds {
@@ -109,7 +111,7 @@ public struct DeclarationPlan: Sendable {
       )
     }
     if options.rebuilds, let previous {
-      let stop = running?.live?.state.failure?.offset.value ?? -1
+      let stop = running?.live?.state.failure
       // A replay would pass the accepted event at which the tables have stopped.
       isRepair = !previous.needsConsent && (options.acceptsLoss || !previous.latest.isAccepted(stop))
     }
@@ -258,12 +260,22 @@ public struct DeclarationPlan: Sendable {
       hint: "the tables in use are kept; with --accept-loss, new ones are built from the events that remain")
   }
 
+  private func requirePartitions(in log: EventLog) throws {
+    guard let topic = declaration.topics.first, log.hasSource(topic),
+      let wanted = declaration.partitioning?.count ?? declaration.guardedTopic.map({ _ in 1 }),
+      case let count = try log.sourcePartitions(of: topic).count, count != wanted
+    else { return }
+    let remedy = Partitioning.counts.contains(count) ? ", or write `-- @partitions \(count) by COLUMN`" : ""
+    throw DeclaredProjectionError(
+      "\(topic) has \(count.counted("partition")), but the file needs \(wanted)", hint: "choose a new topic\(remedy)")
+  }
+
   private mutating func checkGuard(_ context: DeclaredContext) throws {
     let log = context.log
     let name = declaration.name.text
     for topic in log.topics where topic.settings.guardedBy == name && topic.name != declaration.guardedTopic {
       warnings.append("\(topic.name) would lose its guard, and take any event from any writer")
-      guard previous?.active?.guardedTopicID == topic.id.description, topic.partitions[0].nextOffset > .zero
+      guard previous?.active?.guardedTopicID == topic.id.description, topic.partitions.sumOfEnds > 0
       else { continue }
       changeOfGuard = "the file leaves the guarded topic \(topic.name), which has events"
     }
@@ -283,9 +295,6 @@ public struct DeclarationPlan: Sendable {
     } else if let other = topic.settings.guardedBy {
       throw DeclaredProjectionError(
         "\(other) guards the topic \(guarded) already", hint: "read the topic without `guarded`")
-    } else if topic.partitions.count > 1 {
-      throw DeclaredProjectionError(
-        "\(guarded) has several partitions, but a guarded topic has one", hint: "choose a new topic")
     } else if topic.partitions[0].extent().count > 0 {
       warnings.append(
         "the events that \(guarded) has are taken as they are; its other writers are refused from now on")
@@ -301,7 +310,7 @@ public struct DeclarationPlan: Sendable {
     throws
   {
     // A topic that has become shorter may have other events at the offsets that the guard has accepted.
-    guard let former, former.end > 0, former.end <= topic.partitions[0].nextOffset.value else { return }
+    guard let former, former.end > 0, former.end <= topic.partitions.sumOfEnds else { return }
     resumed = former
     if let loss = try Self.loss(of: former.revision, log) {
       changeOfGuard = "the guard of \(former.revision.name) has accepted events of \(topic.name), but \(loss)"
@@ -314,10 +323,15 @@ public struct DeclarationPlan: Sendable {
 
   /// The offsets of a topic whose events no guard has accepted. Throws if the rules would trust the callers of those events.
   private func foreignOffsets(in topic: Topic) throws -> [Range<Int64>] {
-    let end = topic.partitions[0].nextOffset.value
+    let end = topic.partitions.sumOfEnds
     let unguarded = (resumed?.revision.foreignOffsets ?? []) + [(resumed?.end ?? 0)..<end]
     let offsets = guarding?.foreignOffsets ?? unguarded.filter { !$0.isEmpty }
     if offsets.isEmpty { return [] }
+    guard topic.partitions.count == 1 else {
+      throw DeclaredProjectionError(
+        "\(topic.name) has events that no guard has accepted, but a partitioned guard needs a topic without such events",
+        hint: "choose a new topic")
+    }
     if declaration.handlers.contains(where: { !$0.storedCallerFields.isEmpty }) {
       throw DeclaredProjectionError(
         "\(topic.name) has events from a time without a guard, when any writer could claim to be any :_caller",
@@ -453,9 +467,11 @@ public struct DeclarationPlan: Sendable {
         event.timelineOfCalls = try context.log.topic(topic).timeline.id.value
       }
       event.hasForeignEvents = !event.foreignBounds.isEmpty
-      event.guardedFrom =
+      let starts =
         try (isComplete ? (guarding ?? resumed?.revision)?.guardedFrom : nil)
-        ?? context.log.partition(PartitionID(topic, 0)).nextOffset.value
+        ?? context.log.topic(topic).partitions.map { try context.log.partition($0.id).nextOffset.value }
+      event.guardedFrom = starts[0]
+      event.furtherGuardedFrom = Array(starts.dropFirst())
     }
     // No revision returns to tables with erased events.
     event.buildRevision = max(event.buildRevision, Int32(clamping: previous?.erasedBefore ?? 0))

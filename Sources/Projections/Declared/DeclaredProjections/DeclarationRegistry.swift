@@ -119,6 +119,9 @@ public final class DeclarationRegistry: TableRegistry {
     }
   }
 
+  /// Call it when the assignment of partitions has changed.
+  public func noteOwnership() { context.changes.increment() }
+
   /// Samples the lag of the projections once a second while events arrive or wait, until the task is cancelled. The age of a lag
   /// counts from its first sample, which must not be that of a reader. Call it on the loop.
   public func sampleLags() async {
@@ -350,8 +353,9 @@ public final class DeclarationRegistry: TableRegistry {
     complete.cleanup = .delete
     complete.retentionAge = nil
     complete.retentionBytes = nil
+    if let partitioning = declaration.partitioning { complete.partitions = partitioning.count }
     if declaration.guardedTopic != nil {
-      complete.partitions = 1
+      complete.partitions = declaration.partitioning?.count ?? 1
       complete.timestampType = .createTime
       complete.recordBytesMaximum = min(complete.recordBytesMaximum, Self.guardedEventBytes)
     }
@@ -397,7 +401,9 @@ public final class DeclarationRegistry: TableRegistry {
       event.projection = projection.name.text
       event.revision = state.entry.latest.event.revision
       if let end = try state.entry.active?.guardedEnd(in: context.log) { event.guardedEnd = end }
-      if let end = try state.entry.latest.guardedEnd(in: context.log) { event.firstDecision = end }
+      let ends = try state.entry.latest.guardedPartitions(in: context.log).map(\.nextOffset.value)
+      if let first = ends.first { event.firstDecision = first }
+      event.furtherFirstDecisions = Array(ends.dropFirst())
       records.append(try event.record(of: projection.name))
     }
     try await append(records)
@@ -454,6 +460,10 @@ public final class DeclarationRegistry: TableRegistry {
     }
     try history.requireNoReader(of: topics + published, from: name)
     try await passOnSources(of: topics, in: name)
+    if let spreader = self[name].map(ProjectionSpreader.init) {
+      try await spreader.takeBack()
+      try await spreader.fenceOwners()
+    }
     var event = ProjectionDropped()
     event.projection = name.text
     event.actor = actor

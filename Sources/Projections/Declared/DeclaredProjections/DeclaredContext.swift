@@ -25,6 +25,8 @@ public struct DeclaredSettings: Sendable {
   /// Calls `DeclarationRegistry.buildFailure` on the leader, and returns nil if no leader responds. It is set if the nodes of a cluster
   /// share their tables.
   public var fetchBuildFailure: (@Sendable (ProjectionName) async -> String?)?
+  /// Nil unless the nodes of a cluster can own projections.
+  public var ownership: (any ProjectionOwnership)?
   /// Calls `DeclarationRegistry.noteDivergence` on the leader.
   public var reportDivergence: (@Sendable (ProjectionName) async throws -> Void)?
   /// It is stored with each declaration, so that all nodes and replays agree.

@@ -126,6 +126,9 @@ extension DeclaredProjection: PublishedTables {
     -> QueryError?
   {
     if positions.isEmpty { return nil }
+    state.withLock { $0.waitingReaders += 1 }
+    defer { state.withLock { $0.waitingReaders -= 1 } }
+    demand.increment()
     var error: QueryError?
     _ = await wait(atMost: timeout) { state in
       error = nil
@@ -383,6 +386,7 @@ extension DeclaredProjection {
         return "the guard could not take events: \(error)"
       }
       if let failure = state.snapshots.failure { return "taking a snapshot failed: \(failure)" }
+      if let failure = state.spreading.failure { return "giving it to other nodes failed: \(failure)" }
       return state.maintenance.failure.map { "sending dead letters or holding back retention failed: \($0)" }
     }
   }

@@ -32,6 +32,13 @@ public final class DeclaredProjection: Sendable {
     var snapshots = Side()
     /// The task that runs the timers and calls.
     var dueWork = Side()
+    /// On the leader, the tasks that give the projection to other nodes, and that follow the progress of those nodes.
+    var spreading = Side()
+    var observing = Side()
+    /// The time until which the leader keeps the projection.
+    var keptUntil = MonotonicInstant(nanoseconds: 0)
+    /// The readers that wait for the tables to reach a position.
+    var waitingReaders = 0
     /// By the type of the events. Only the owner has any.
     var dueStatuses: [String: DueStatus] = [:]
     /// The step that is being taken; nil once the life cycle no longer wants the step.
@@ -86,6 +93,10 @@ public final class DeclaredProjection: Sendable {
   let context: DeclaredContext
   let state: LockedValue<State>
   let sending = AsyncMutex()
+  /// Held while the leader spreads the projection, or takes it back.
+  let assigning = AsyncMutex()
+  /// Counts the readers that have begun to wait for a commit.
+  let demand = ChangeCounter()
   let appends: PendingAppends
   let budgets: LockedValue<CallerBudgets>
   /// Nil with PostgreSQL.
@@ -111,6 +122,14 @@ public final class DeclaredProjection: Sendable {
       $0.candidate.task = context.loop.spawn { [self] in await drive() }
       $0.maintenance.task = context.loop.spawn { [self] in await retry(\.maintenance, maintenance.run) }
       $0.snapshots.task = context.loop.spawn { [self] in await retry(\.snapshots, maintenance.keepSnapshots) }
+      if context.settings.ownership != nil {
+        $0.spreading.task = context.loop.spawn { [self] in
+          await retry(\.spreading, ProjectionSpreader(projection: self).run)
+        }
+        $0.observing.task = context.loop.spawn { [self] in
+          await retry(\.observing, TablesObserver(projection: self).followOwners)
+        }
+      }
       guard context.settings.runsDueWork else { return }
       $0.dueWork.task = context.loop.spawn { [self] in await DueWorker.runAll(of: self) }
     }
@@ -129,7 +148,7 @@ public final class DeclaredProjection: Sendable {
 
   func close(isDropped: Bool = false) async {
     reconsider { $0.lifeCycle.close() }
-    for side in [\State.dueWork, \.maintenance, \.snapshots, \.candidate, \.live] { await endTask(side) }
+    for side in [\State.dueWork, \.spreading, \.observing, \.maintenance, \.snapshots, \.candidate, \.live] { await endTask(side) }
     if isDropped, let live {
       do {
         try await ProjectionMaintenance(projection: self).sendDeadLetters(
@@ -382,11 +401,13 @@ public final class DeclaredProjection: Sendable {
     if former !== tables { await context.close(former) }
   }
 
-  private func startApplying() {
+  func startApplying() {
     state.withLock { state in
-      guard state.live.task == nil, let tables = state.served, !tables.isObserved else { return }
+      guard state.live.task == nil, let tables = state.served,
+        !tables.isObserved || context.settings.ownership != nil
+      else { return }
       state.live.task = tables.store.loop.spawn { [self] in
-        await retry(\.live) { try await apply(to: tables) }
+        await retry(\.live, TablesOwner(projection: self, tables: tables).run)
       }
     }
   }
@@ -407,25 +428,12 @@ public final class DeclaredProjection: Sendable {
     startApplying()
   }
 
-  private func apply(to tables: OpenGeneration) async throws {
-    try await TablesApplier.with(tables.store, of: tables, counts: counts, context) { applier in
-      let number = applier.state.revision.number
-      func recordWorking() {
-        self.update {
-          $0.live.failure = nil
-          $0.runningRevision = number
-        }
-      }
-      // A replaced revision must not publish changes either.
-      var isServed: Bool { self.state.withLock { $0.served != nil } }
-      if isServed { try await applier.step(beforeWaiting: recordWorking) }
-      recordWorking()
-      self.context.changes.increment()
-      let appender = Appender(of: self, applier)
-      while isServed {
-        if try await !appender.serveRound() { try await applier.step() }
-      }
-    }
+  /// Makes this node the only one that can write the tables in use and their topics.
+  func takeOverFromOwners() async throws {
+    guard context.settings.ownership != nil else { return }
+    await stopApplying()
+    defer { startApplying() }
+    try await ProjectionSpreader(projection: self).fenceOwners()
   }
 
   // MARK: Failures
@@ -531,6 +539,7 @@ extension DeclaredProjection {
     -> any ResultWatch
   {
     let tables = state.withLock { $0.served }
+    defer { demand.increment() }
     return RowWatch(
       tables?.commit.tagger.tags(of: statement, with: arguments) ?? [], of: tables, in: version.build, context
     )

@@ -115,9 +115,13 @@ final class HandlerDecoder {
   /// The translators of the inputs in the format `captured`.
   private var captured: [CapturedJSON?]
   private var prepared: Set<PartitionID> = []
+  private let partitioning: Partitioning?
 
-  /// - Parameter isForGuard: true for events that have yet to be decided, whose runs are for `HandlerRunner.decide`.
-  init(_ declaration: Declaration, isForGuard: Bool = false) {
+  /// - Parameters:
+  ///   - isForGuard: true for events that have yet to be decided, whose runs are for `HandlerRunner.decide`.
+  ///   - checksPartitions: true to reject the events that are not in the partition of their key. The events of tests have no partition.
+  init(_ declaration: Declaration, isForGuard: Bool = false, checksPartitions: Bool = false) {
+    partitioning = checksPartitions ? declaration.partitioning : nil
     topics = declaration.topics
     isGuarded = declaration.guardedTopic != nil
     captured = declaration.inputs.map { $0.format == .captured ? CapturedJSON() : nil }
@@ -175,6 +179,18 @@ final class HandlerDecoder {
           output.faults[output.events.count] = .init(
             kind: error.kind.rawValue, cause: error.message, value: error.value)
         }
+        var runs = first..<output.runs.runs.count
+        if let partitioning, !runs.isEmpty {
+          var index: Int?
+          if let key = record.key { index = partitioning.index(of: ByteBuffer(copying: key)) }
+          if index != partition.index {
+            runs = 0..<0
+            output.faults[output.events.count] = .init(
+              kind: "partition",
+              cause: index == nil
+                ? "the event has no key" : "the key belongs to another partition; produce with the partitioner murmur2")
+          }
+        }
         if isGuarded {
           if let key = record.key {
             let version = record.header(AppendDraft.versionHeader).flatMap { Int64($0.utf8Text) }
@@ -204,7 +220,7 @@ final class HandlerDecoder {
         output.events.append(
           .init(
             partition: output.partitions.count - 1, type: type, offset: record.offset,
-            runs: first..<output.runs.runs.count, isUnknown: isUnknown))
+            runs: runs, isUnknown: isUnknown))
       }
       output.bytes += payload.count
       return offsets.upperBound

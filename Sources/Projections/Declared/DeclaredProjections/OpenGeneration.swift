@@ -34,7 +34,7 @@ final class OpenGeneration: Sendable {
 
   let generation: Generation
   let store: Store
-  /// True on a follower that only reads the tables, which it shares with the leader.
+  /// True on a follower that shares the tables with the leader, and writes only the partitions that it owns.
   let isObserved: Bool
   /// True once this node, as the leader, has made the change topics equal to these tables.
   let hasPublished = LockedValue(false)
@@ -88,17 +88,26 @@ final class OpenGeneration: Sendable {
     watches.notify(of: nil)
   }
 
-  /// - Parameter tags: the rows that were written since the last commit; nil if they are not known.
-  func recordCommit(_ state: TablesState, writing tags: Set<RowTag>? = nil) throws {
+  /// - Parameters:
+  ///   - tags: the rows that were written since the last commit; nil if they are not known.
+  ///   - hasOtherWriters: true if other tasks record commits too, so that some of the positions may be outdated.
+  func recordCommit(_ state: TablesState, writing tags: Set<RowTag>? = nil, hasOtherWriters: Bool = false) throws {
     let before = commit
     if state.revision.number < before.state.revision.number {
       throw DatabaseError.lostCommits(of: generation.projection)
     }
     let isRevised = before.state.revision.number != state.revision.number
     let declaration = isRevised ? try state.revision.parse() : before.declaration
-    let new = Commit(state, declaration, isRevised ? RowTagger(declaration) : before.tagger, generation)
-    if state.positions != before.state.positions { watches.notify(of: tags) }
-    last.withLock { $0 = (new, false) }
+    let tagger = isRevised ? RowTagger(declaration) : before.tagger
+    let merges = hasOtherWriters && !isRevised
+    if merges ? !before.state.positions.reaches(state.positions) : state.positions != before.state.positions {
+      watches.notify(of: tags)
+    }
+    last.withLock { last in
+      // A task that has read the state before a revision must not bring the former revision back.
+      if merges && last.commit.state.revision.number != state.revision.number { return }
+      last = (Commit(merges ? state.merging(last.commit.state) : state, declaration, tagger, generation), false)
+    }
     if isRevised { watches.notify(of: nil) }
     onCommit()
   }
@@ -148,14 +157,15 @@ final class OpenGeneration: Sendable {
   }
 
   /// Records commits that another node has made.
-  func recordObserved(_ new: TablesState) async throws {
+  func recordObserved(_ new: TablesState, isSetBack: Bool = false) async throws {
     let known = state.positions
-    guard new.positions != known, !declaration.schema.queries.isEmpty else { return try recordCommit(new) }
-    try recordCommit(
-      new,
-      writing: try await store.inspect { tables throws(DatabaseError) in
-        try await SharedTags.load(from: known, to: new.positions, in: tables)
-      })
+    var tags: Set<RowTag>?
+    if !known.reaches(new.positions) && !declaration.schema.queries.isEmpty {
+      tags = try await store.inspect { tables throws(DatabaseError) in
+        try await SharedTags(of: self.declaration).load(from: known, to: new.positions, in: tables)
+      }
+    }
+    try recordCommit(new, writing: tags, hasOtherWriters: !isSetBack)
   }
 
   func hasLostCommits() async throws -> Bool {
@@ -224,6 +234,8 @@ final class OpenGeneration: Sendable {
   /// Notes it in the tables if they contain events that the log has lost, and otherwise notes the timelines that they continue on.
   func checkForLoss(in log: EventLog) async throws {
     let known = state
+    // The owners of shared partitions may have applied events that this node has yet to read.
+    if log.acceptsAppends && log.mayLag { try await log.passBarrier() }
     var values: [String: String] = [:]
     for name in known.revision.topics where log.hasTopic(name) {
       let topic = try log.topic(name)

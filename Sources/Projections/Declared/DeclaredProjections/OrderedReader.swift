@@ -47,6 +47,10 @@ final class OrderedReader {
   /// Nil for temporary tables.
   var tombstoneWindows: TombstoneWindows?
 
+  /// The partitions that this node reads as their owner; nil if it reads all.
+  var claim: Claim? {
+    didSet { transactions.claim = claim }
+  }
   /// The end of the group of transactions that is being read.
   private var groupEnd: Positions?
   /// The change topics of which a commit is being read, each with the end of that commit once its last batch has been seen.
@@ -250,7 +254,7 @@ final class OrderedReader {
       steps = limits.sorted { $0.key > $1.key }.map { ($0.key, $0.value) }[...]
       return true
     }
-    let ends = try revision.ends(in: log)
+    let ends = try revision.ends(in: log).filter { claim?.includes($0.key) ?? true }
     if positions.reaches(ends) { return false }
     if isOrderFree {
       steps = try await merge(upTo: ends)[...]
@@ -267,7 +271,9 @@ final class OrderedReader {
       }
       if try revision.partitions(in: log).count == 1 { steps = ends.map { ($0.key, $0.value) }[...] }
     } else {
-      guard log.acceptsAppends else { return false }
+      // The leader begins the order, and shares it before it gives the projection to another node.
+      let isShared = (try? log.partition(PartitionID(revision.orderTopic, 0)).isWrittenByAllNodes) == true
+      guard log.acceptsAppends || claim != nil && isShared && nextOrderOffset > 0 else { return false }
       return try await extendOrder(upTo: ends)
     }
     return true
@@ -326,6 +332,8 @@ final class OrderedReader {
     do {
       try await order.append(
         [try event.record(of: revision.name)], AppendOptions(expectedNext: LogOffset(nextOrderOffset)))
+    } catch let error as LogError where claim != nil && order.isLostByOwner(after: error) {
+      throw OwnershipLost()
     } catch LogError.conflict {
       // The tables in use and a rebuild share the order, and the other one was first.
       try await order.sync()

@@ -75,6 +75,8 @@ struct RowTagger: Sendable {
 final class RowWatches: Sendable {
   private let signals = LockedValue<[RowTag: [ObjectIdentifier: ChangeCounter]]>([:])
 
+  var isEmpty: Bool { signals.withLock { $0.isEmpty } }
+
   fileprivate func set(_ signal: ChangeCounter?, of watch: ObjectIdentifier, for tags: Set<RowTag>) {
     signals.withLock { signals in
       for tag in tags {
@@ -129,40 +131,57 @@ final class RowWatch: ResultWatch {
   }
 }
 
-/// The tags of the latest commits in tables that nodes share, from which the other nodes learn what the owner has written.
-enum SharedTags {
-  private static let prefix = "written."
-  /// The rows are used in turns. A node that is further behind runs all its live queries.
+/// The tags of the latest commits in tables that nodes share, from which the other nodes learn what the owners have written. The commits
+/// form a chain, or one chain for each partition of a partitioned projection.
+struct SharedTags {
+  /// The rows of a chain are used in turns. A node that is further behind runs all its live queries.
   private static let rowCount = 64
   private static let tagsMaximum = 1024
 
-  /// - Parameter commit: a number that grows by one with each commit.
-  static func store(
-    _ tags: Set<RowTag>, ofCommit commit: Int, from old: Positions, to new: Positions, in writer: TableWriter
-  )
+  private let isPartitioned: Bool
+  /// The number of commits that this writer has added to each chain.
+  private var commits: [String: Int] = [:]
+
+  init(of declaration: Declaration) { isPartitioned = declaration.partitioning != nil }
+
+  /// The prefixes of the chains that have moved, each with the words for its ends.
+  private func chains(from old: Positions, to new: Positions) -> [(prefix: String, start: String, end: String)] {
+    guard isPartitioned else { return old == new ? [] : [("written.", Self.word(for: old), Self.word(for: new))] }
+    return new.filter { $0.value > old[$0.key, default: 0] }.map { id, end in
+      ("written\(id.index).", Self.word(for: [id: old[id, default: 0]]), Self.word(for: [id: end]))
+    }
+  }
+
+  mutating func store(_ tags: Set<RowTag>, from old: Positions, to new: Positions, in writer: TableWriter)
     throws(DatabaseError)
   {
-    if tags.count > tagsMaximum { return }
-    let words = [word(for: old), word(for: new)] + tags.map { String($0, radix: 36) }
-    try writer.setState("\(prefix)\(commit % rowCount)", ByteBuffer(words.joined(separator: " ")))
+    if tags.count > Self.tagsMaximum { return }
+    for (prefix, start, end) in chains(from: old, to: new) {
+      commits[prefix, default: 0] += 1
+      let words = [start, end] + tags.map { String($0, radix: 36) }
+      try writer.setState(
+        "\(prefix)\(commits[prefix, default: 0] % Self.rowCount)", ByteBuffer(words.joined(separator: " ")))
+    }
   }
 
   /// Returns the tags of all commits between two positions; nil if some are missing.
-  static func load(from old: Positions, to new: Positions, in tables: TableReader) async throws(DatabaseError)
+  func load(from old: Positions, to new: Positions, in tables: TableReader) async throws(DatabaseError)
     -> Set<RowTag>?
   {
-    var reached = word(for: old)
-    let rows = try await tables.rows(
-      "SELECT value FROM varve_state WHERE name > ?1 AND name < ?2 AND value >= ?3 ORDER BY value", prefix,
-      prefix + "a",
-      ByteBuffer(reached)
-    ) { row throws(DatabaseError) in try row.take(ByteBuffer.self).utf8Text.split(separator: " ") }
     var tags: Set<RowTag> = []
-    for words in rows where words.count >= 2 && words[0] == reached && reached < word(for: new) {
-      reached = String(words[1])
-      tags.formUnion(words.dropFirst(2).compactMap { RowTag($0, radix: 36) })
+    for (prefix, start, end) in chains(from: old, to: new) {
+      let rows = try await tables.rows(
+        "SELECT value FROM varve_state WHERE name > ?1 AND name < ?2 AND value >= ?3 ORDER BY value", prefix,
+        prefix + "a", ByteBuffer(start)
+      ) { row throws(DatabaseError) in try row.take(ByteBuffer.self).utf8Text.split(separator: " ") }
+      var reached = start
+      for words in rows where words.count >= 2 && words[0] == reached && reached < end {
+        reached = String(words[1])
+        tags.formUnion(words.dropFirst(2).compactMap { RowTag($0, radix: 36) })
+      }
+      guard reached == end else { return nil }
     }
-    return reached == word(for: new) ? tags : nil
+    return tags
   }
 
   /// The sum of the positions, with so many digits that the texts sort like the numbers.

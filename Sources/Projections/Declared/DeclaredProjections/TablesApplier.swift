@@ -32,6 +32,8 @@ final class TablesApplier {
   private(set) var state: TablesState
   let declaration: Declaration
   let store: Store
+  /// Nil if no other applier can write the same tables.
+  let claim: Claim?
   private let context: DeclaredContext
   /// The generation that learns of commits; nil for temporary tables.
   private let generation: OpenGeneration?
@@ -42,7 +44,7 @@ final class TablesApplier {
   private(set) lazy var claims = ClaimNames(declaration)
   /// Nil unless the tables are in use, and something may watch them.
   private let tagger: RowTagger?
-  private var commits = 0
+  private lazy var sharedTags = SharedTags(of: declaration)
   private let publishers: [ChangePublisher]
   private let tombstoneWindows: TombstoneWindows?
   /// While `readAhead` runs, only that task uses them.
@@ -64,21 +66,21 @@ final class TablesApplier {
 
   /// Runs `body` with an applier, on the store's loop.
   static func with<Output: Sendable>(
-    _ store: Store, of generation: OpenGeneration? = nil, counts: DeclaredCounts? = nil,
+    _ store: Store, of generation: OpenGeneration? = nil, counts: DeclaredCounts? = nil, claim: Claim? = nil,
     upTo limits: Positions? = nil, without open: OrderedReader.OpenTransactions = [:],
     sizeBytesMaximum: Int = .max,
     _ context: DeclaredContext, _ body: @escaping @Sendable (TablesApplier) async throws -> Output
   ) async throws -> Output {
     try await store.loop.run {
       let applier = try TablesApplier(
-        store, try await store.state(), generation, counts, context, sizeBytesMaximum)
+        store, try await store.state(), generation, counts, claim, context, sizeBytesMaximum)
       if generation == nil { try await context.awaitErasures(in: applier.state.revision.topics) }
       applier.input.value.reader.limits = limits
       applier.input.value.reader.openTransactions = open
       return try await withCleanup {
         do { return try await body(applier) } catch let error as DeclaredProjectionError where error.isFinal {
           try await store.change { try $0.writer.setState(TablesState.Key.loss, ByteBuffer(error.message)) }
-          try generation?.recordCommit(try await store.state())
+          try applier.record(try await store.state())
           throw error
         }
       } cleanup: {
@@ -91,7 +93,7 @@ final class TablesApplier {
 
   private init(
     _ store: Store, _ state: TablesState, _ generation: OpenGeneration?, _ counts: DeclaredCounts?,
-    _ context: DeclaredContext, _ sizeBytesMaximum: Int
+    _ claim: Claim?, _ context: DeclaredContext, _ sizeBytesMaximum: Int
   ) throws {
     if let loss = state.loss { throw DeclaredProjectionError(loss: loss, in: state.revision.name) }
     try context.requireReadableSources(of: state.revision)
@@ -99,15 +101,19 @@ final class TablesApplier {
     self.state = state
     self.generation = generation
     self.counts = counts
+    self.claim = claim
     self.context = context
-    try generation?.recordCommit(state)
+    if let failure = state.failure, claim?.includes(failure.partition) == false { self.state.failure = nil }
+    // Another applier may have written rows that the comparison has not seen.
+    if claim != nil { generation?.changedKeys.withLock { if $0 != nil { $0 = .unknown } } }
+    try generation?.recordCommit(state, hasOtherWriters: claim?.isWhole == false || generation?.isObserved == true)
     let declaration = try generation?.declaration ?? state.revision.parse()
     self.declaration = declaration
     publishers = try declaration.schema.relations.compactMap { relation in
       guard let generation, counts != nil, declaration.schema.changes[relation.name] != nil else {
         return nil
       }
-      return try ChangePublisher(of: relation, in: generation, state, log: context.log)
+      return try ChangePublisher(of: relation, in: generation, state, isOwner: claim != nil, log: context.log)
     }
     var limits = context.settings.limits
     limits.sizeBytesMaximum = min(limits.sizeBytesMaximum, sizeBytesMaximum)
@@ -133,6 +139,7 @@ final class TablesApplier {
     let reader = OrderedReader(
       state.revision, isOrderFree: declaration.isOrderFree, in: context.log, from: state.positions,
       orderOffset: state.orderOffset)
+    reader.claim = claim
     reader.external.resume(state)
     tombstoneWindows =
       generation == nil ? nil : TombstoneWindows(of: state, in: context.log, time: context.time)
@@ -141,9 +148,15 @@ final class TablesApplier {
     if generation != nil && context.log.replica != nil && !store.isPostgres {
       reader.historyTopics = Set(declaration.topics.filter(declaration.needsHistory))
     }
-    input = ThreadConfined((reader, HandlerDecoder(declaration)))
+    input = ThreadConfined((reader, HandlerDecoder(declaration, checksPartitions: true)))
     if let erasure = context.history.withLock({ $0.erasure(of: state.revision) }) { leaveOut(erasure) }
   }
+
+  private func record(_ state: TablesState, writing tags: Set<RowTag>? = nil) throws {
+    try generation?.recordCommit(state, writing: tags, hasOtherWriters: claim != nil)
+  }
+
+  func applies(_ partition: PartitionID) -> Bool { claim?.includes(partition) ?? true }
 
   // MARK: Reading
 
@@ -167,7 +180,7 @@ final class TablesApplier {
     let log = context.log
     let order = state.revision.orderTopic
     var watch = AppendWatch(context.changes)
-    let sources = try state.revision.partitions(in: log)
+    let sources = try state.revision.partitions(in: log).filter { applies($0.id) }
     watch.add(try sources + (log.hasTopic(order) ? log.sourcePartitions(of: order) : []))
     watch.appends = appends
     try await reconcileChanges()
@@ -285,6 +298,7 @@ final class TablesApplier {
     for topic in try await context.log.changeTopics(
       of: declaration.name, except: Set(declaration.tables.map(\.name)))
     {
+      try await Partition.takeOver([topic.partition])
       let diff = try await TableDiff(topic)
       try diff.removeAll()
       try await diff.publish(ChangeOrigin(at: state.tokens, generation: generation.generation.version))
@@ -310,7 +324,7 @@ final class TablesApplier {
   /// An event that a guard has accepted must not be left out without a trace.
   private func rejectUnknownAcceptedEvents(in decoded: inout DecodedEvents) {
     for (index, event) in decoded.events.enumerated()
-    where event.isUnknown && state.revision.isAccepted(event.offset) {
+    where event.isUnknown && state.revision.isAccepted(event.offset, of: decoded.partitions[event.partition]) {
       decoded.faults[index] = .init(kind: "unknown", cause: "no handler takes this type")
     }
   }
@@ -379,7 +393,7 @@ final class TablesApplier {
       throw try await explain(limit, at: chunk.decoded.rejected(index, because: limit.description))
     }
     generation?.changedKeys.withLock { if $0 != nil { $0 = .unknown } }
-    try generation?.recordCommit(state)
+    try record(state)
   }
 
   /// The first event that neither the declaration nor an operator allows the projection to pass.
@@ -391,7 +405,7 @@ final class TablesApplier {
     let stopsAtUnknown = state.revision.event.stopsAtUnknownTypes
     if decoded.faults.isEmpty && !stopsAtUnknown { return nil }
     let decidedFrom = context.history.withLock {
-      $0.entries[declaration.name]?.firstDecision(of: state.revision)
+      $0.entries[declaration.name]?.firstDecisions(of: state.revision)
     }
     let maximum = declaration.errorPolicy.rejectsMaximum ?? .max
     var rejected = state.rejected
@@ -399,8 +413,10 @@ final class TablesApplier {
       let offset = decoded.events[index].offset
       var cause = "no handler takes this type, and projections.unknown_types is stop"
       if decoded.faults[index] != nil { rejected += 1 }
-      if state.revision.isAccepted(offset) {
-        guard let fault = decoded.faults[index], offset >= decidedFrom ?? .max else { continue }
+      let partition = decoded.partitions[decoded.events[index].partition]
+      if state.revision.isAccepted(offset, of: partition) {
+        guard let fault = decoded.faults[index], offset >= decidedFrom?.dropFirst(partition.index).first ?? .max
+        else { continue }
         cause = "\(fault.explanation), but the guard has accepted the event"
       } else if let fault = decoded.faults[index] {
         if rejected <= maximum { continue }
@@ -447,7 +463,8 @@ final class TablesApplier {
           if runner.writer.hashesRows && end > first {
             draft.seal(with: BatchDigest(runner.writer.rowHashes, of: first..<end, in: state.revision))
           }
-          let chunk = Chunk(decoded: decoded, positions: [partition: end], orderOffset: state.orderOffset)
+          var chunk = Chunk(decoded: decoded, positions: state.positions, orderOffset: state.orderOffset)
+          chunk.positions[partition] = end
           try await account(for: chunk, decoded.events.indices, in: &new, tables)
           // An error of the database must show before the events are durable.
           try await tables.flush()
@@ -485,10 +502,8 @@ final class TablesApplier {
         counts?.changes.increment(by: UInt64(count))
       }
       tags = tagger?.tags(writtenBy: runner.writer)
-      if let tags, store.isPostgres, context.log.replica != nil, new.positions != state.positions {
-        commits += 1
-        try SharedTags.store(
-          tags, ofCommit: commits, from: state.positions, to: new.positions, in: tables.writer)
+      if let tags, store.isPostgres, context.log.replica != nil {
+        try sharedTags.store(tags, from: state.positions, to: new.positions, in: tables.writer)
       }
       generation?.beginCommit()
       return (decoded, applied)
@@ -498,7 +513,7 @@ final class TablesApplier {
       if keys != nil && runner.writer.hasDroppedChanges { keys = .unknown }
     }
     advance(to: new, by: applied, of: decoded, since: began)
-    try generation?.recordCommit(new, writing: tags)
+    try record(new, writing: tags)
     if runner.writer.hasDroppedChanges { try await reconcileChanges() }
   }
 
@@ -532,11 +547,15 @@ final class TablesApplier {
   }
 
   /// A database server may have lost commits, as in a restore, or completed one whose connection had failed.
-  func requireKnownPositions(_ tables: Tables) async throws(DatabaseError) {
+  func requireKnownPositions(_ tables: Tables) async throws {
     // The lock waits for such a commit.
-    try tables.writer.lockState()
-    guard try await tables.reader.positions(since: state.revision) == state.positions else {
-      throw .conflict(
+    if claim == nil { try tables.writer.lockState() }
+    let stored: Positions =
+      if let claim { try await claim.lock(in: tables) } else {
+        try await tables.reader.positions(since: state.revision)
+      }
+    guard stored == state.positions.filter({ applies($0.key) }) else {
+      throw DatabaseError.conflict(
         reason: "the tables are not at the position of the last commit, and continue from their own")
     }
   }
@@ -559,13 +578,14 @@ final class TablesApplier {
       try writer.add(decoded.rejected(index, because: fault.cause))
       new.rejected += 1
     }
-    for case (var type, let count?) in zip(decoded.types, unhandled) {
+    // The owners of other partitions write the same rows, and a common order keeps them from a deadlock.
+    for case (var type, let count?) in zip(decoded.types, unhandled).sorted(by: { $0.0 < $1.0 }) {
       if new.types[type] == nil && new.types.count >= TablesState.typesMaximum {
         type = TablesState.otherTypes
       }
       guard count > 0 || new.types[type] == nil else { continue }
       new.types[type, default: 0] += count
-      try writer.setUnhandled(new.types[type, default: 0], ofType: type)
+      try writer.addUnhandled(count, ofType: type)
     }
     if range.upperBound == decoded.events.count {
       new.positions = chunk.positions
@@ -590,10 +610,10 @@ final class TablesApplier {
     let isFirstStop = state.failure == nil
     try await store.change { try $0.writer.setFailure(failure) }
     state.failure = failure
-    try generation?.recordCommit(state)
+    try record(state)
     // The event has fitted the guard's tables, so one of the two copies is wrong.
     if let generation, isFirstStop, runner.writer.hashesRows,
-      state.revision.isAccepted(event.offset)
+      state.revision.isAccepted(failure)
     {
       try context.noteDivergence(of: generation.generation, isInUse: counts != nil, at: event.offset)
     }

@@ -67,6 +67,15 @@ public struct TablesState: Sendable {
       types: Dictionary(types, uniquingKeysWith: +), failure: failure, values: values.mapValues(\.utf8Text))
   }
 
+  /// Adds the progress that another writer of the same tables has seen.
+  func merging(_ other: TablesState) -> TablesState {
+    var merged = self
+    merged.positions.merge(other.positions, uniquingKeysWith: max)
+    merged.types.merge(other.types, uniquingKeysWith: max)
+    merged.rejected = max(rejected, other.rejected)
+    return merged
+  }
+
   /// The work that brings these tables, which have the declaration `old`, to another revision.
   func change(from old: Declaration, to new: Declaration, of target: Revision) -> DeclarationChange {
     let change = new.change(
@@ -158,10 +167,12 @@ extension TableWriter {
       event.partition.topic.text, event.partition.index, event.offset, event.type, event.cause)
   }
 
-  func setUnhandled(_ count: Int64, ofType type: String) throws(DatabaseError) {
+  func addUnhandled(_ count: Int64, ofType type: String) throws(DatabaseError) {
     try write(
-      "INSERT INTO varve_types (type, unhandled) VALUES (?1, ?2) ON CONFLICT (type) DO UPDATE SET unhandled = excluded.unhandled",
-      type, count)
+      """
+      INSERT INTO varve_types (type, unhandled) VALUES (?1, ?2)
+      ON CONFLICT (type) DO UPDATE SET unhandled = varve_types.unhandled + excluded.unhandled
+      """, type, count)
   }
 
   func setFailure(_ failure: ProjectionFailure?) throws(DatabaseError) {

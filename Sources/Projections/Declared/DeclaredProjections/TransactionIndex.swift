@@ -108,6 +108,8 @@ final class TransactionIndex {
   var start: Positions
   /// Gets one warning if a group is divided.
   var logger: Logger?
+  /// A reader with a claim keeps transactions whole only within its own partitions.
+  var claim: Claim?
   private let revision: Revision
   private let log: EventLog
   private var scans: [PartitionID: Scan] = [:]
@@ -216,8 +218,12 @@ final class TransactionIndex {
     return cut.merging(ends.filter { revision.isExternal($0.key.topic) }, uniquingKeysWith: max)
   }
 
+  private func partitions() throws -> [Partition] {
+    try revision.localPartitions(in: log).filter { claim?.includes($0.id) ?? true }
+  }
+
   private func currentScans() throws -> [Scan] {
-    try revision.localPartitions(in: log).map { partition in
+    try partitions().map { partition in
       let position = start[partition.id, default: 0]
       if let scan = scans[partition.id], scan.next >= position {
         scan.forget(before: position)
@@ -239,7 +245,7 @@ final class TransactionIndex {
       }
       confirmed = Positions(ends, uniquingKeysWith: max)
     }
-    return try revision.localPartitions(in: log).count == scans.count
+    return try partitions().count == scans.count
   }
 
   /// An open part either still lacks its copy of a marker, or belongs to the producer's next transaction. A cut of the log tells which.

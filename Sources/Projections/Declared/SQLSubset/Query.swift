@@ -15,6 +15,8 @@ struct Query {
   var isSimple = true
   /// True if it has groups, aggregates or window functions.
   var summarizes = false
+  /// The scope of a plain select, which knows what restricts the values of the columns.
+  var scope: Scope?
 
   var values: [Value] { columns.map(\.value) }
   var nested: SQL { "SELECT * FROM (\(sql)) AS q" }
@@ -125,6 +127,7 @@ extension Translator {
       return scope.isUnique(known) || isDistinct && scope.determines(columns.map(\.value), given: known)
     }
     let keys = Set(scope.groups.isEmpty ? scope.sources.flatMap { $0.keys.first ?? [] } : scope.groups)
+    query.scope = scope
     query.summarizes = scope.allowsAggregates || scope.hasWindows
     query.candidateKey = values.indices.filter { isDistinct || keys.contains(values[$0]) }
     return query

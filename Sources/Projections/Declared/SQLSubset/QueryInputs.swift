@@ -38,7 +38,7 @@ extension Translator {
   }
 
   /// The expressions that equal a parameter in all rows that matter, each with the index of its parameter.
-  private func fixedValues(in scope: Scope?) -> [SQL: Int] {
+  func fixedValues(in scope: Scope?) -> [SQL: Int] {
     guard let scope else {
       return Dictionary(uniqueKeysWithValues: usedParameters.indices.map { (sql(ofParameter: $0), $0) })
     }

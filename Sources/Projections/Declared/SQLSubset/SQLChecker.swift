@@ -80,9 +80,11 @@ public struct SQLChecker: Sendable {
         write.kind == .insert || !$0.columns.isDisjoint(with: write.updatedColumns)
       }.map(\.sql)
     }
-    return CheckedStatement(
+    var statement = CheckedStatement(
       try translator.finish(sql, at: node), parameters: translator.usedParameters,
       reads: translator.reads.union([write.table]), write: write)
+    statement.inputs = translator.inputs + translator.insertedRows
+    return statement
   }
 
   /// Checks the `select` of a requirement, which returns one condition.
@@ -128,9 +130,11 @@ public struct SQLChecker: Sendable {
         "this select may return more than one row",
         hint: "use an aggregate or exists, compare the whole key with =, or add order by and limit 1")
     }
-    return CheckedStatement(
+    var statement = CheckedStatement(
       try translator.finish(translator.convert(query, to: types, at: node).sql, at: node),
       parameters: translator.usedParameters, columns: columns, reads: translator.reads)
+    statement.inputs = translator.inputs
+    return statement
   }
 
   /// Checks a `create` statement, and adds its object to the schema.
@@ -162,7 +166,7 @@ public struct SQLChecker: Sendable {
   }
 
   /// The primary key and the unique constraints.
-  func keys(of relation: Relation) -> [Set<String>] {
+  public func keys(of relation: Relation) -> [Set<String>] {
     (relation.key.isEmpty ? [] : [Set(relation.key)]) + (details[relation.name]?.uniqueKeys ?? [])
   }
 

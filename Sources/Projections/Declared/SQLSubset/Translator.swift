@@ -24,6 +24,8 @@ final class Translator {
   var scope = Scope()
   /// The scopes that have a `from` clause.
   var scopes: [Scope] = []
+  /// The rows that an insert adds, with the columns that get the value of a parameter.
+  var insertedRows: [CheckedStatement.Input] = []
   var commonTables: [CommonTable] = []
   var commonTableCount = 0
   /// True where the plan decides for which rows an expression is computed. An error there would reject an event in one run and not

@@ -9,6 +9,8 @@ extension Translator {
     /// Returns true if no two rows can agree in the columns with these indexes.
     var isUnique: ([Int]) -> Bool
     var isOrdered: Bool
+    /// For each column, the index of the parameter that is its value in all rows.
+    var parameters: [Int?]
   }
 
   func write(_ node: SyntaxNode) throws(SourceError) -> (SQL, CheckedStatement.Write) {
@@ -23,6 +25,8 @@ extension Translator {
     try node.allow("relation", "targetList", "whereClause")
     scope.sources = [target]
     scope.columns = target.columns
+    scope.relations = [(table, target)]
+    scopes.append(scope)
     let name = SQL(name: table.name)
     var filter = try filter(node)
     let isSingle = scope.isUnique([])
@@ -93,6 +97,9 @@ extension Translator {
       }
     }
     let rows = try rows(node.child("selectStmt"), for: columns)
+    var inserted = CheckedStatement.Input(table.name)
+    for (column, parameter) in zip(columns, rows.parameters) { inserted.parameters[column.name] = parameter }
+    insertedRows = [inserted]
     var sql: SQL = "INSERT INTO \(SQL(name: table.name)) (\(columns.map { SQL(name: $0.name) })) \(rows.sql)"
     guard let conflict = node["onConflictClause"] else { return (sql, .init(.insert, table.name)) }
 
@@ -141,22 +148,30 @@ extension Translator {
       let types: [ColumnType?] = columns.map(\.type)
       let query = try query(node, in: nil, types: types)
       let values = try row(query.references(through: "q").map(\.value), node.list("targetList"))
+      let fixed = fixedValues(in: query.scope)
       // Without a where clause, SQLite would take `on conflict` for the condition of a join.
       return Rows(
         sql: "SELECT \(values) FROM (\(query.sql)) AS q WHERE true",
-        isUnique: try convert(query, to: types, at: node).isUnique, isOrdered: false)
+        isUnique: try convert(query, to: types, at: node).isUnique, isOrdered: false,
+        parameters: query.values.map { query.scope == nil ? nil : fixed[$0.sql] })
     }
     var rows: [SQL] = []
     var constants: [[SQLValue?]] = []
+    var parameters: [[Int?]] = []
     for list in node.list("valuesLists") {
       let values = try expressions(list.list("items"))
       rows.append("(\(try row(values, list.list("items"))))")
+      let fixed = fixedValues(in: nil)
+      parameters.append(values.map { fixed[$0.sql] })
       constants.append(zip(values, columns).map { $0.converted(to: $1.type)?.constant })
     }
     func isUnique(_ given: [Int]) -> Bool {
       let fixed = given.filter { index in constants.allSatisfy { $0[index] != nil } }
       return Set(constants.map { row in fixed.map { row[$0] } }).count == constants.count
     }
-    return Rows(sql: "VALUES \(rows)", isUnique: isUnique, isOrdered: true)
+    return Rows(sql: "VALUES \(rows)", isUnique: isUnique, isOrdered: true,
+      parameters: columns.indices.map { index in
+        parameters.allSatisfy { $0[index] == parameters[0][index] } ? parameters[0][index] : nil
+      })
   }
 }

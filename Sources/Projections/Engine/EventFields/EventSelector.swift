@@ -235,6 +235,13 @@ public struct EventSelector: Sendable, CustomStringConvertible {
   /// The parameters that the handler's statements may use.
   public var parameters: [Relation.Column] { signature.columns + builtInFields.map(\.column) }
 
+  /// The names of the parameters that have the event's key as it is.
+  public var keyParameters: [String] {
+    (signature.fields + builtInFields).filter {
+      $0.path.description == EventPath.Root.key.text && $0.type == .text
+    }.map(\.name)
+  }
+
   /// The fields that come from the caller's token, as far as the signature lists them or some statements use them.
   public func callerFields(usedBy statements: [CheckedStatement]) -> [Signature.Field] {
     let used = Set(statements.flatMap(\.parameters).map(\.name))

@@ -139,13 +139,14 @@ enum EventComments {
     varve.declarations.v1.ProjectionDeclared.erasure_id The proposed erasure whose events the revision leaves out, or 0.
     varve.declarations.v1.ProjectionDeclared.foreign_bounds The first offset and the end of each range of events that no guard has accepted. Without it, the range ends at guarded_from.
     varve.declarations.v1.ProjectionDeclared.timeline_of_calls If the file has calls, the timeline of its topic. The first such revision of a topic allows calls on that timeline.
+    varve.declarations.v1.ProjectionDeclared.further_guarded_from Like guarded_from, for the further partitions of a partitioned topic.
     varve.declarations.v1.CallsResumed An operator has allowed calls on the timeline that a topic has begun with a restore. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped A projection was ended. Stored in the topic varve.declarations.
     varve.declarations.v1.ProjectionDropped.deletes_tables True if every node deletes its tables.
-    varve.declarations.v1.ProjectionDropped.guarded_end The end of its guarded topic.
+    varve.declarations.v1.ProjectionDropped.guarded_end The end of its guarded topic, summed over the partitions.
     varve.declarations.v1.RevisionActivated The owner has swapped in a revision, so earlier ones are no longer served. Stored in the topic varve.declarations.
-    varve.declarations.v1.RevisionActivated.guarded_end If the former revision had a guard, the end of the events that the guard has accepted.
-    varve.declarations.v1.RevisionActivated.first_decision If the revision has a guard, the offset of the first event that this guard decides.
+    varve.declarations.v1.RevisionActivated.guarded_end If the former revision had a guard, the end of the events that the guard has accepted, summed over the partitions.
+    varve.declarations.v1.RevisionActivated.first_decision If the revision has a guard, the offset of the first event that this guard decides in the first partition, and in the further ones.
     varve.declarations.v1.CandidateWithdrawn The revisions after the active one are given up. If they belong to a proposed erasure, the erasure and all its revisions are given up. Stored in the topic varve.declarations.
     varve.declarations.v1.CandidateWithdrawn.projection Empty if the event concerns only the proposed erasure.
     varve.declarations.v1.CandidateWithdrawn.reason It has no value of a row.

@@ -8,10 +8,10 @@ import Projections
 import Publishing
 import Runtime
 
-/// Serves the appends of clients on the leader, between the steps in which the tables in use follow the log.
+/// Serves the appends of clients on the owner, between the steps in which the tables in use follow the log.
 ///
 /// A round takes the waiting requests, appends their events as one batch, and responds. The tables have all earlier rounds by then,
-/// including those of former leaders, so they know each receipt and each version.
+/// including those of former owners, so they know each receipt and each version.
 ///
 /// `@unchecked Sendable`: confined to the loop of the tables.
 final class Appender: @unchecked Sendable {
@@ -37,10 +37,12 @@ final class Appender: @unchecked Sendable {
   func serveRound() async throws -> Bool {
     try Task.checkCancellation()
     let revision = applier.state.revision
-    guard !projection.appends.isEmpty, projection.decides(by: revision) else { return false }
+    guard !projection.appends.isEmpty, projection.decides(by: revision),
+      revision.guardedFrom != nil || applier.claim?.isWhole != false
+    else { return false }
     if end == nil || revision.guardedFrom != nil {
-      end = Positions(
-        try revision.partitions(in: log).map { ($0.id, $0.nextOffset.value) }, uniquingKeysWith: max)
+      let partitions = try revision.partitions(in: log).filter { applier.applies($0.id) }
+      end = Positions(partitions.map { ($0.id, $0.nextOffset.value) }, uniquingKeysWith: max)
     }
     guard applier.state.positions.reaches(end ?? [:]), revision.guardedFrom == nil || !applier.readsAhead
     else { return false }
@@ -58,6 +60,7 @@ final class Appender: @unchecked Sendable {
     func refuse(_ code: AppendRequest.Refusal.Code, _ message: String) {
       respond(to: requests) { _ in .success(.refused(.init(code, message))) }
     }
+    guard applier.applies(partition) else { return respond(to: requests) { _ in .success(nil) } }
     guard let input = applier.declaration.inputs.first(where: { $0.topic == partition.topic }),
       input.format == .json
     else {
@@ -102,6 +105,11 @@ final class Appender: @unchecked Sendable {
         refuse(owner == nil || owner == projection.name.text ? .unavailable : .invalid, reason)
       default: respond(to: requests) { _ in .failure(error.cause) }
       }
+      // After a conflict, too, the partition has no writer on this node.
+      if try log.partition(partition).isWrittenByAllNodes { throw OwnershipLost() }
+    } catch let error as OwnershipLost {
+      if outcomes == nil { respond(to: requests) { _ in .success(nil) } }
+      throw error
     } catch let error as DeclaredProjectionError where outcomes == nil {
       projection.update { $0.guardFailure = (error, projection.context.time.monotonic) }
       refuse(.unavailable, "the tables have reached a limit")
@@ -158,8 +166,10 @@ final class Appender: @unchecked Sendable {
   private func append(_ draft: AppendDraft, at expected: LogOffset?) async throws -> [AppendRequest.Outcome] {
     do throws(LogError) {
       guard !draft.records.isEmpty else {
-        // Without an append, nothing else would show that no other node has become the leader.
+        // Without an append, nothing else would show that no other node has become the owner.
         try await log.passBarrier()
+        let next = try log.partition(draft.partition).nextOffset
+        if let expected, expected != next { throw .conflict(draft.partition, expectedNext: expected, next: next) }
         return draft.outcomes(from: .zero)
       }
       var options = AppendOptions(expectedNext: expected)

@@ -11,9 +11,8 @@ extension DeclaredProjection {
   /// True if the tables of a revision may decide requests now. No node decides by a revision after the activation of
   /// its successor.
   func decides(by revision: Revision) -> Bool {
-    guard context.log.acceptsAppends else { return false }
-    if revision.guardedFrom == nil { return true }
-    guard context.knowsAllDeclarations, let entry = context.history.withLock({ $0.entries[name] }) else {
+    if revision.guardedFrom == nil { return context.log.acceptsAppends }
+    guard ownsAnyPartition, context.knowsAllDeclarations, let entry = context.history.withLock({ $0.entries[name] }) else {
       return false
     }
     // A guard must not decide on rows from erased events. A guard of the erased topic is swapped in the same step as the erasure.
@@ -23,19 +22,27 @@ extension DeclaredProjection {
 }
 
 extension Revision {
-  /// The end of the guarded topic; nil if there is no such topic.
-  func guardedEnd(in log: EventLog) throws -> Int64? {
-    guard guardedFrom != nil, try deletedTopic(in: log) == nil else { return nil }
-    return try partitions(in: log).first?.nextOffset.value
+  /// The partitions of the guarded topic; empty if there is no such topic.
+  func guardedPartitions(in log: EventLog) throws -> [Partition] {
+    try guardedFrom == nil || deletedTopic(in: log) != nil ? [] : log.topic(topics[0]).partitions
   }
 
-  /// The position after the events that the guard has accepted; empty if there are none.
-  func acceptedEnd(in log: EventLog) throws -> Positions {
-    guard let guardedFrom, let partition = try partitions(in: log).first,
-      partition.nextOffset.value > guardedFrom
-    else { return [:] }
-    return [partition.id: partition.nextOffset.value]
+  /// The sum of the ends of the guarded topic; nil if there is no such topic.
+  func guardedEnd(in log: EventLog) throws -> Int64? {
+    let partitions = try guardedPartitions(in: log)
+    return partitions.isEmpty ? nil : partitions.sumOfEnds
   }
+
+  /// The positions after the events that the guard has accepted; empty if there are none.
+  func acceptedEnd(in log: EventLog) throws -> Positions {
+    guard let guardedFrom else { return [:] }
+    let accepted = zip(try partitions(in: log), guardedFrom).filter { $0.nextOffset.value > $1 }
+    return Positions(accepted.map { partition, _ in (partition.id, partition.nextOffset.value) }, uniquingKeysWith: max)
+  }
+}
+
+extension [Partition] {
+  var sumOfEnds: Int64 { reduce(0) { $0 + $1.nextOffset.value } }
 }
 
 extension DeclaredContext {
@@ -48,7 +55,15 @@ extension DeclaredContext {
 }
 
 extension DeclarationRegistry {
-  /// Decides a request on the leader. Returns nil if nothing was done and the request should be sent again, and throws if the outcome
+  /// The partition whose owner decides a request; nil if the leader takes the request.
+  public func guardedPartition(of request: AppendRequest) -> Int? {
+    guard context.settings.ownership != nil, let key = request.events.first?.key,
+      let topic = try? context.log.topic(TopicName(request.topic)), topic.settings.guardedBy == request.projection
+    else { return nil }
+    return KeyPartitioning.index(of: key, partitions: topic.partitions.count)
+  }
+
+  /// Decides a request on its owner. Returns nil if nothing was done and the request should be sent again, and throws if the outcome
   /// is unknown.
   public func append(_ request: AppendRequest) async throws -> AppendRequest.Outcome? {
     do {
@@ -75,12 +90,20 @@ extension DeclaredProjection {
   func append(_ request: AppendRequest, to topicName: TopicName, isOfNode: Bool) async throws -> AppendRequest
     .Outcome?
   {
+    let topic = try context.log.topic(topicName)
+    let partition = try request.partition(in: topic)
+    if topic.settings.guardedBy == name.text {
+      guard owns(partition.index) else { return nil }
+    } else {
+      // Only the leader appends to such a topic, and it needs the receipts of all earlier appends.
+      guard context.log.acceptsAppends, (try? await ProjectionSpreader(projection: self).takeBack()) != nil else {
+        return nil
+      }
+    }
     let (failure, salt) = state.withLock { ($0.live.failure, $0.entry.latest.event.receiptSalt) }
     if failure is ProjectionFailure || failure is DeclaredProjectionError {
       throw AppendRequest.Refusal(.stopped, "the projection \(name) has stopped")
     }
-    let topic = try context.log.topic(topicName)
-    let partition = try request.partition(in: topic)
     let bytes = try request.bytes(within: topic.settings)
     let share = Double(RecordBatchHeader.byteCount + bytes) / Double(topic.settings.batchBytesMaximum)
     let span = Span.beginCommit(to: partition, through: name, under: Provenance.current.trace)
@@ -91,6 +114,7 @@ extension DeclaredProjection {
           request: request, isOfNode: isOfNode, receipt: Receipt(of: request, salt: salt),
           partition: partition,
           bytes: bytes, share: share, trace: span.context, waiter: $0))
+      if context.settings.ownership != nil { declineForeignAppends() }
     }
     switch result {
     case .success(.refused(let refusal)): span.add(["varve.refusal": .string(refusal.code.rawValue)])

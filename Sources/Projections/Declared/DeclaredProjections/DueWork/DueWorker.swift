@@ -21,6 +21,8 @@ final class DueWorker: @unchecked Sendable {
   /// The events that a timer has in the guard's queue, and the requests that a call has open.
   private static let timerRowsMaximum = 256
   private static let callRowsMaximum = 16
+  /// The number of rows after which the search for the rows of this node's partitions ends.
+  private static let foreignRowsMaximum = 16_384
   /// The least time between two looks at the rows. A slow look is followed by a longer pause.
   private static let pauseMinimum = Duration.milliseconds(10)
   /// The interval at which the overdue rows are counted, in milliseconds.
@@ -119,10 +121,7 @@ final class DueWorker: @unchecked Sendable {
     for (row, outcome) in exchange(&outcomes, with: []) { schedule.end(row, with: outcome, at: now) }
     if exchange(&revision, with: commit.state.revision.number) != revision { schedule.forgetFailures() }
     status.obstacle = obstacle(in: commit.state.revision)
-    let limit = schedule.rowsToRead
-    let rows = try await tables.read(isBrief: false) { reader, _, _ throws(DatabaseError) in
-      try await work.rows(upTo: limit, in: reader)
-    }
+    let rows = try await ownRows(of: work, in: tables)
     var nextLook: Int64?
     if status.obstacle == nil {
       let decision = schedule.take(rows, at: now)
@@ -143,6 +142,28 @@ final class DueWorker: @unchecked Sendable {
       let time = min(Duration.milliseconds(due - now), AppendWatch.idleInterval)
       try await watch.wait(on: context.loop, until: context.loop.deadline(in: time))
     }
+  }
+
+  /// Returns the earliest rows of this node's partitions. The rows of other owners must not hide them, whatever keeps those rows due.
+  private func ownRows(of work: DueWork, in tables: OpenGeneration) async throws -> [DueWork.Row] {
+    let wanted = schedule.rowsToRead
+    var limit = wanted
+    while true {
+      let count = limit
+      let rows = try await tables.read(isBrief: false) { reader, _, _ throws(DatabaseError) in
+        try await work.rows(upTo: count, in: reader)
+      }
+      let own = rows.filter(owns)
+      let hasNextRow = own.last?.time ?? .min > now
+      if own.count >= wanted || rows.count < limit || hasNextRow || limit >= Self.foreignRowsMaximum {
+        return Array(own.prefix(wanted))
+      }
+      limit *= 4
+    }
+  }
+
+  private func owns(_ row: DueWork.Row) -> Bool {
+    projection.owns(projection.live?.declaration.partitioning?.index(of: ByteBuffer(row.keyText)) ?? 0)
   }
 
   private func obstacle(in revision: Revision) -> String? {
@@ -191,11 +212,11 @@ final class DueWorker: @unchecked Sendable {
   {
     do {
       guard let name = work.target, let target = context.settings.targets[name] else {
-        return try await append(work.event(for: row), to: revision)
+        return try await append(work.event(for: row), of: row, to: revision)
       }
-      // A former leader, or tables that lack the last events, would repeat a call that is done or cancelled.
+      // A former owner, or tables that lack the last events, would repeat a call that is done or cancelled.
       guard try await projection.version(atLeast: [], timeout: Failover.waitMaximum).isCurrent,
-        context.log.acceptsAppends
+        owns(row)
       else { return .failed(cause: "the tables are behind the log") }
       let body = try await projection.read(isBrief: false) { reader, _, _ throws(DatabaseError) in
         try await work.request(for: row, in: reader)
@@ -207,7 +228,7 @@ final class DueWorker: @unchecked Sendable {
       try Task.checkCancellation()
       record(response, of: name)
       do {
-        return try await append(work.event(for: row, response), to: revision)
+        return try await append(work.event(for: row, response), of: row, to: revision)
       } catch let refusal as AppendRequest.Refusal
         where response.body != nil && [.tooLarge, .rejected].contains(refusal.code)
         && refusal.constraint == nil
@@ -215,21 +236,21 @@ final class DueWorker: @unchecked Sendable {
         // A refused event makes the call again, so a body that is too large or of another form must not be the cause.
         response.body = nil
         response.failure = "the body of the response is left out: \(refusal.message)"
-        return try await append(work.event(for: row, response), to: revision)
+        return try await append(work.event(for: row, response), of: row, to: revision)
       }
     } catch {
       return .failed(cause: (error as? AppendRequest.Refusal)?.message ?? "\(error)")
     }
   }
 
-  /// Throws a final refusal. It tries until the outcome is known or this node no longer leads, so that a response is not lost.
-  private func append(_ event: AppendRequest.Event, to revision: Revision) async throws -> DueSchedule.Outcome
+  /// Throws a final refusal. It tries until the outcome is known or this node no longer owns the row, so that a response is not lost.
+  private func append(_ event: AppendRequest.Event, of row: DueWork.Row, to revision: Revision) async throws -> DueSchedule.Outcome
   {
     var request = AppendRequest([event], to: revision.topics[0].text, of: projection.name.text)
     // The guard recognizes the repeated event of a timer by its row. The key of a client has a line break.
     if target != nil { request.idempotencyKey = UUID.random().description }
     var backoff = Backoff(.milliseconds(20), upTo: .seconds(2))
-    while context.log.acceptsAppends {
+    while owns(row) {
       do {
         switch try await projection.append(request, to: revision.topics[0], isOfNode: true) {
         case .appended: return .done
@@ -243,7 +264,7 @@ final class DueWorker: @unchecked Sendable {
       }
       try await context.time.sleep(for: backoff.next())
     }
-    return .failed(cause: "this node no longer leads")
+    return .failed(cause: "this node no longer owns the row")
   }
 
   private func record(_ response: DueWork.Response, of target: String) {

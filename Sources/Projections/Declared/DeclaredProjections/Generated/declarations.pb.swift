@@ -69,6 +69,9 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
   /// If the file has calls, the timeline of its topic. The first such revision of a topic allows calls on that timeline.
   var timelineOfCalls: UInt32 = 0
 
+  /// Like guarded_from, for the further partitions of a partitioned topic.
+  var furtherGuardedFrom: [Int64] = []
+
   private var _guardedFrom: Int64?
 
   init() {}
@@ -93,6 +96,7 @@ struct Varve_Declarations_V1_ProjectionDeclared: Protobuf.Message {
     .plain(17, .int64, MemoryLayout<Self>.offset(of: \.erasureID)),
     .packed(18, .int64, MemoryLayout<Self>.offset(of: \.foreignBounds)),
     .plain(19, .uint32, MemoryLayout<Self>.offset(of: \.timelineOfCalls)),
+    .packed(20, .int64, MemoryLayout<Self>.offset(of: \.furtherGuardedFrom)),
   ])
 }
 
@@ -129,7 +133,7 @@ struct Varve_Declarations_V1_ProjectionDropped: Protobuf.Message {
   /// True if every node deletes its tables.
   var deletesTables: Bool = false
 
-  /// The end of its guarded topic.
+  /// The end of its guarded topic, summed over the partitions.
   var guardedEnd: Int64 = 0
 
   init() {}
@@ -150,7 +154,7 @@ struct Varve_Declarations_V1_RevisionActivated: Protobuf.Message {
 
   var revision: Int32 = 0
 
-  /// If the former revision had a guard, the end of the events that the guard has accepted.
+  /// If the former revision had a guard, the end of the events that the guard has accepted, summed over the partitions.
   var guardedEnd: Int64 {
     get { self._guardedEnd ?? 0 }
     set { self._guardedEnd = newValue }
@@ -158,13 +162,15 @@ struct Varve_Declarations_V1_RevisionActivated: Protobuf.Message {
   var hasGuardedEnd: Bool { self._guardedEnd != nil }
   mutating func clearGuardedEnd() { self._guardedEnd = nil }
 
-  /// If the revision has a guard, the offset of the first event that this guard decides.
+  /// If the revision has a guard, the offset of the first event that this guard decides in the first partition, and in the further ones.
   var firstDecision: Int64 {
     get { self._firstDecision ?? 0 }
     set { self._firstDecision = newValue }
   }
   var hasFirstDecision: Bool { self._firstDecision != nil }
   mutating func clearFirstDecision() { self._firstDecision = nil }
+
+  var furtherFirstDecisions: [Int64] = []
 
   private var _guardedEnd: Int64?
   private var _firstDecision: Int64?
@@ -176,6 +182,7 @@ struct Varve_Declarations_V1_RevisionActivated: Protobuf.Message {
     .plain(2, .int32, MemoryLayout<Self>.offset(of: \.revision)),
     .optional(3, .int64, MemoryLayout<Self>.offset(of: \._guardedEnd)),
     .optional(4, .int64, MemoryLayout<Self>.offset(of: \._firstDecision)),
+    .packed(5, .int64, MemoryLayout<Self>.offset(of: \.furtherFirstDecisions)),
   ])
 }
 

@@ -15,6 +15,9 @@ struct Candidate: Sendable {
 
   /// Writers are paused once a round of catching up and comparing has been this brief, since they wait for one more round.
   private static let roundTime = Duration.milliseconds(100)
+  /// The connections of a parallel build, and the number of events from which they pay.
+  private static let connectionsMaximum = 4
+  private static let parallelEventsMinimum = 1024
 
   private let projection: DeclaredProjection
   private let revision: Revision
@@ -56,8 +59,41 @@ struct Candidate: Sendable {
       // The comparison would miss the rows that are copied from memory.
       if tables.changedKeys.withLock({ $0 == nil }) {
         try await MemoryBuild(tables: tables, context: context).run { projection.noteProgress() }
+        try await buildInParallel(tables)
       }
       try await catchUp(tables, to: tables.state.reachableEnds(in: context.log))
+    }
+  }
+
+  /// Applies the partitions of a partitioned projection over several connections, so that PostgreSQL works on them at the same time.
+  private func buildInParallel(_ tables: OpenGeneration) async throws {
+    guard tables.store.isPostgres, revision.externalTopics.isEmpty, let count = tables.declaration.partitioning?.count
+    else { return }
+    let goal = try await tables.state.reachableEnds(in: context.log)
+    guard tables.state.positions.distance(to: goal) >= Self.parallelEventsMinimum else { return }
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      let shares = Dictionary(grouping: 0..<count) { $0 % Self.connectionsMaximum }
+      for indexes in shares.values {
+        group.addTask { try await build(Set(indexes), of: count, in: tables, to: goal) }
+      }
+      // The rest of the build meets such an event again, and decides whether it ends the build.
+      do { for try await _ in group {} } catch is ProjectionFailure { group.cancelAll() }
+    }
+    try await tables.reloadState()
+  }
+
+  private func build(_ indexes: Set<Int>, of count: Int, in tables: OpenGeneration, to goal: Positions) async throws {
+    let store = tables.store.withOwnWriter()
+    try await withCleanup {
+      let claim = try await store.loop.run { try await Claim(indexes, of: count, in: store) }
+      try await TablesApplier.with(store, of: tables, claim: claim, context) { applier in
+        while !applier.state.positions.reaches(goal.filter { claim.includes($0.key) }) {
+          try await applier.step()
+          projection.noteProgress()
+        }
+      }
+    } cleanup: {
+      await store.loop.run { await store.disconnectWriter() }
     }
   }
 
@@ -170,6 +206,7 @@ struct Candidate: Sendable {
   }
 
   func approach(comparing: Bool) async throws -> Outcome {
+    try await projection.takeOverFromOwners()
     guard let tables else {
       try await awaitTablesInUse(at: isActive ? [:] : revision.acceptedEnd(in: context.log))
       return try fitsInPlace() ? .done : .outdated
@@ -190,6 +227,10 @@ struct Candidate: Sendable {
   }
 
   func finish(comparing: Bool) async throws -> Outcome {
+    // The last round may have had an unknown outcome.
+    if !isActive {
+      try await Partition.takeOver(projection.entry.active?.guardedPartitions(in: context.log) ?? [], isForced: false)
+    }
     let accepted = isActive ? [:] : try revision.acceptedEnd(in: context.log)
     let shown = projection.live?.state.positions ?? [:]
     guard let tables else {
@@ -265,7 +306,7 @@ struct Candidate: Sendable {
       return true
     }
     // The candidate would pass an accepted event at which the tables in use have stopped.
-    let stop = projection.live?.state.failure?.offset.value ?? -1
+    let stop = projection.live?.state.failure
     return try revision.event.erasureID == 0 && !active.isAccepted(stop)
       && active.parse().rowsFingerprint == revision.parse().rowsFingerprint
   }

@@ -101,6 +101,9 @@ package struct ProjectionLifeCycle: Sendable {
   /// True while the tables in use must take no events.
   package var isPaused: Bool { candidate.map { $0.phase >= .near } ?? false }
 
+  /// True once this node has opened the tables for writing.
+  var isWriting: Bool { stage == .writing }
+
   package var isClosed: Bool { stage == .closed }
 
   /// True while the node has to wait for the tables before it serves clients. An owner must have compared the tables with its log,

@@ -8,7 +8,7 @@ import Publishing
 import Runtime
 
 /// Serves the tables in PostgreSQL that a projection's owner writes. The server sends no notifications, so the observer asks for the
-/// positions while the log is ahead of them.
+/// positions while the log is ahead of them: at once if a reader waits, and otherwise at longer intervals.
 struct TablesObserver: Sendable {
   /// The longest time for which progress after a long standstill goes unnoticed.
   private static let pauseMaximum = Duration.milliseconds(250)
@@ -34,7 +34,7 @@ struct TablesObserver: Sendable {
     var misses = 0
     var entry = projection.entry
     while true {
-      var watch = AppendWatch(context.changes)
+      let watch = AppendWatch(context.changes)
       if try await context.engine.claimTables() { return }
       if context.time.monotonic >= due || projection.entry != entry {
         entry = projection.entry
@@ -44,6 +44,7 @@ struct TablesObserver: Sendable {
           $0.lifeCycle.recordObservation()
           $0.live.failure = misses > 1 ? Self.lostTables : $0.live.tables?.state.storedFailure
         }
+        projection.startApplying()
         due = context.time.tick(in: Self.stateInterval)
       }
       // The owner makes the next generation current just after its activation, and may delete the former one at once.
@@ -52,16 +53,48 @@ struct TablesObserver: Sendable {
         due = context.time.monotonic
         continue
       }
-      watch.add(try live?.state.revision.partitions(in: context.log) ?? [])
-      guard let live, try !live.state.positions.reaches(live.state.revision.ends(in: context.log)) else {
-        projection.noteProgress()
-        try await watch.wait(on: context.loop, until: due)
+      try await observeProgress(&backoff, watch, until: due)
+    }
+  }
+
+  /// On the leader, follows the tables while other nodes own some of their partitions.
+  func followOwners() async throws {
+    var backoff = Backoff(.milliseconds(5), upTo: Self.pauseMaximum)
+    var due = context.time.monotonic
+    while true {
+      let watch = AppendWatch(context.changes)
+      guard let tables = live, !tables.isObserved, projection.isSpread else {
+        try await watch.wait(on: context.loop, until: context.time.tick(in: AppendWatch.idleInterval))
         continue
       }
-      if try await live.observePositions() { backoff.reset() }
-      projection.noteProgress()
-      try await context.time.sleep(for: backoff.next())
+      do {
+        if context.time.monotonic >= due {
+          due = context.time.tick(in: Self.stateInterval)
+          try await tables.recordObserved(try await tables.store.state())
+        }
+        try await observeProgress(&backoff, watch, until: due)
+      } catch  where !Task.isCancelled {
+        // The maintenance notices lost tables, and the node reports a database that cannot be reached.
+        try await context.time.sleep(for: Self.pauseMaximum)
+      }
     }
+  }
+
+  /// Learns the positions if the log is ahead of them, and waits until the next look is due.
+  private func observeProgress(_ backoff: inout Backoff, _ changes: AppendWatch, until due: MonotonicInstant)
+    async throws
+  {
+    var watch = changes
+    watch.add(projection.demand)
+    let isAwaited = projection.state.withLock { $0.waitingReaders > 0 } || live?.watches.isEmpty == false
+    if isAwaited { watch.add(try live?.state.revision.partitions(in: context.log) ?? []) }
+    let isBehind = try live.map { try !$0.state.positions.reaches($0.state.revision.ends(in: context.log)) } == true
+    let hasMoved = isBehind ? try await live?.observePositions() == true : false
+    if hasMoved || !isAwaited { backoff.reset() }
+    projection.noteProgress()
+    if isAwaited && isBehind { return try await context.time.sleep(for: backoff.next()) }
+    try await watch.wait(
+      on: context.loop, until: isAwaited ? due : min(due, context.time.tick(in: Self.pauseMaximum)))
   }
 
   /// Returns false if the database lacks what this node has seen there.
@@ -83,7 +116,8 @@ struct TablesObserver: Sendable {
     }
     if let old, old.generation == generation {
       let new = try await old.store.state()
-      if isUsable(new) { try await old.recordObserved(new) }
+      if isUsable(new) { try await old.recordObserved(new, isSetBack: isSetBack(new)) }
+      if new.revision != seen?.revision { context.changes.increment() }
       return !isSetBack(new)
     }
     let tables = try await OpenGeneration(generation, creating: nil, isObserved: true, context) {
@@ -93,8 +127,7 @@ struct TablesObserver: Sendable {
       await context.close(tables)
       return !isSetBack(tables.state)
     }
-    projection.update { $0.live.tables = tables }
-    await context.close(old)
+    await projection.replaceTables(by: tables)
     return true
   }
 
