@@ -22,7 +22,8 @@ final class ClientHandle: Sendable {
   private let account: (user: String, password: Secret)?
   private let appliedPassword: LockedValue<String?>
   private let isClosed = LockedValue(false)
-  private let knownTopics = LockedValue<Set<String>>([])
+  /// The number of partitions that the client has last found, by the name of the topic.
+  private let partitionCounts = LockedValue<[String: Int]>([:])
 
   /// - Parameters:
   ///   - deliveries: is updated by the delivery reports of a producer.
@@ -115,23 +116,32 @@ final class ClientHandle: Sendable {
     }
   }
 
-  /// Finds the leaders of topics that the client is about to use for the first time. librdkafka would do so only at its next scan,
-  /// up to a second later.
-  func lookUp(_ topics: Set<String>) async throws(KafkaClientError) {
-    let new = knownTopics.withLock { known in topics.filter { known.insert($0).inserted } }
-    if new.isEmpty { return }
-    _ = try await perform { client in new.allSatisfy { Self.refreshMetadata(of: $0, client) } }
+  /// Finds the leaders of partitions that the client is about to use for the first time. librdkafka would find a new topic only at its
+  /// next scan, up to a second later, and would refuse a partition that has been added to a known topic.
+  func lookUp(_ partitions: [(topic: String, index: Int)]) async throws(KafkaClientError) {
+    let unknown = partitionCounts.withLock { counts in partitions.filter { $0.index >= counts[$0.topic] ?? 0 }
+    }
+    if unknown.isEmpty { return }
+    let needed = Dictionary(unknown.map { ($0.topic, $0.index + 1) }, uniquingKeysWith: max)
+    try await perform { [partitionCounts] client in
+      for (topic, count) in needed {
+        let found = Self.refreshMetadata(of: topic, client)
+        partitionCounts.withLock { $0[topic] = max(count, found ?? 0) }
+        if found == nil { return }
+      }
+    }
   }
 
-  /// Updates the client's metadata cache. If that fails, so does the request that needs the metadata, with a
-  /// more specific error.
-  private static func refreshMetadata(of name: String, _ client: OpaquePointer) -> Bool {
-    guard let topic = rd_kafka_topic_new(client, name, nil) else { return false }
+  /// Updates the client's metadata cache, and returns the topic's number of partitions. If that fails, so does the request that needs
+  /// the metadata, with a more specific error.
+  private static func refreshMetadata(of name: String, _ client: OpaquePointer) -> Int? {
+    guard let topic = rd_kafka_topic_new(client, name, nil) else { return nil }
     defer { rd_kafka_topic_destroy(topic) }
     var metadata: UnsafePointer<rd_kafka_metadata>?
     rd_kafka_metadata(client, 0, topic, &metadata, attemptMilliseconds)
-    if let metadata { rd_kafka_metadata_destroy(metadata) }
-    return metadata != nil
+    guard let metadata else { return nil }
+    defer { rd_kafka_metadata_destroy(metadata) }
+    return metadata.pointee.topic_cnt > 0 ? Int(metadata.pointee.topics[0].partition_cnt) : 0
   }
 
   /// The first offset of a partition, and the end of what the client may read.

@@ -65,7 +65,7 @@ public final class KafkaProducer: Sendable {
     _ messages: [KafkaMessage],
     following: (@Sendable ([Int64]) throws(KafkaClientError) -> [KafkaMessage])? = nil
   ) async throws(KafkaClientError) -> [Int64] {
-    try await handle.lookUp(Set(messages.lazy.map(\.topic)))
+    try await handle.lookUp(messages.map { ($0.topic, $0.partition) })
     let isOpen = hasOpenTransaction.withLock { exchange(&$0, with: false) }
     return try await deliver(messages) { [deliveries] client throws(KafkaClientError) in
       if !isOpen { try Self.begin(client) }
@@ -106,7 +106,7 @@ public final class KafkaProducer: Sendable {
   /// Sends messages, and returns their offsets. A producer with a transactional ID must have begun a transaction.
   @discardableResult
   public func send(_ messages: [KafkaMessage]) async throws(KafkaClientError) -> [Int64] {
-    try await handle.lookUp(Set(messages.lazy.map(\.topic)))
+    try await handle.lookUp(messages.map { ($0.topic, $0.partition) })
     return try await deliver(messages) { [deliveries] client throws(KafkaClientError) in
       try Self.send(messages, with: client, deliveries)
       try Self.flush(client, deliveries)

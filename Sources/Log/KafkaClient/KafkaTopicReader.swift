@@ -74,7 +74,7 @@ public final class KafkaTopicReader: @unchecked Sendable {
   public func seek(to offsets: [Int: Int64]) async throws(KafkaClientError) {
     _ = try await handle.perform { [self] client throws(KafkaClientError) in ThreadConfined(try open(client))
     }
-    try await handle.lookUp([name])
+    try await handle.lookUp([(name, 0)])
     try await handle.perform { [self] _ throws(KafkaClientError) in
       for (index, offset) in offsets {
         let partition = Int32(index)

@@ -250,6 +250,15 @@ def test_kafka_follows_the_deletion_of_records_and_topics(folder, kafka):
         away.run("log", "verify")
 
 
+def test_a_partition_that_was_just_added_takes_records(folder, kafka):
+    with start(node_of(kafka.address, folder)) as node:
+        node.run("log", "topic", "create", "jobs")
+        node.run("log", "append", "jobs", input="first\n")
+        node.run("log", "topic", "alter", "jobs", "--partitions=2")
+        node.run("log", "append", "jobs", "--partition=1", input="second\n")
+        assert [message.value() for message in in_kafka(kafka, "lake.jobs", 1)] == [b"second"]
+
+
 def test_records_of_other_programs_are_neither_taken_nor_deleted(folder, kafka):
     kafka.create("lake.theirs", {"retention.ms": "60000000"})
     kafka.produce("lake.theirs", "key", "value")
