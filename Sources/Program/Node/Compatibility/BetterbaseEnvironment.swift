@@ -45,7 +45,7 @@ package struct BetterbaseEnvironment {
     ("ENFORCE_DEK_EPOCH", "sync.enforces_key_generations"),
     ("EPOCH_CONFLICT_TAG", "sync.epoch_conflict_tag"),
     ("MAX_CONNECTIONS_PER_MAILBOX", "sync.connections_per_mailbox_maximum"),
-    ("OUTBOUND_QUEUE_FRAMES", "sync.waiting_frames_maximum"), ("METRICS_ADDR", "admin.listen"),
+    ("METRICS_ADDR", "admin.listen"),
     ("LOG_LEVEL", "logging.level"), ("FEDERATION_FST_SECRET", "sync.federation.token_secret"),
     ("FEDERATION_FST_PREVIOUS_SECRET", "sync.federation.previous_token_secret"),
     ("FEDERATION_MAX_CONNECTIONS", "sync.federation.connections_maximum"),

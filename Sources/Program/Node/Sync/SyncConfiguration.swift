@@ -27,7 +27,6 @@ package struct SyncConfiguration: ConfigurationSection {
   package var requiresRewrappedKeys = false
   package var epochConflictTag = BeginEpochCall.Result.conflictTag
   package var connectionsPerMailboxMaximum = SyncLimits.connectionsPerMailboxMaximum
-  package var waitingFramesMaximum = ConnectionLimits().outputFrames
   package var partitions = 1
   package var disabledWorkarounds: [Workaround] = []
   package var blobs = BlobsConfiguration()
@@ -78,10 +77,6 @@ package struct SyncConfiguration: ConfigurationSection {
     section.key(
       "connections_per_mailbox_maximum", \.connectionsPerMailboxMaximum, .integer(1...100_000),
       "Maximum number of connections per user. Apps open many after an interruption.")
-    section.key(
-      "waiting_frames_maximum", \.waitingFramesMaximum, .integer(2...65_536),
-      "Maximum number of queued frames for a slow client, half of them responses. A client with more queued notifications is disconnected."
-    )
     section.list(
       "disabled_workarounds", \.disabledWorkarounds, of: .choice, count: 0...Workaround.allCases.count,
       "Workarounds for betterbase's client of February 2026 to switch off, if no app needs them. With that client, changes are then delayed or lost."

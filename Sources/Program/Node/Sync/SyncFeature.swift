@@ -64,7 +64,8 @@ package struct SyncFeature: NodeFeature {
       guard let replicator = replicator.withLock({ $0 }), case let status = replicator.status,
         status.activeLeader != nil
       else { return 0 }
-      return Double((0..<partitions).count { status.leadership.owner(of: $0, in: SyncDomain.topicText) == replicator.id })
+      return Double(
+        (0..<partitions).count { status.leadership.owner(of: $0, in: SyncDomain.topicText) == replicator.id })
     }
   }
 
@@ -95,7 +96,6 @@ package struct SyncFeature: NodeFeature {
     let fileSystem = scope.context.fileSystem
     var limits = ConnectionHub.Configuration()
     limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum
-    limits.connection.outputFrames = configuration.waitingFramesMaximum
     limits.disabledWorkarounds = configuration.disabledWorkarounds
     limits.peers = configuration.federation.limits
     if let presence = cluster?.presence {
