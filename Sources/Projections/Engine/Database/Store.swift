@@ -219,7 +219,8 @@ extension Store {
 
 extension Store {
   /// Creates the store of a schema without connecting.
-  public convenience init(postgres settings: PostgresSettings, on loop: EventLoop, readers: PostgresReaders?) {
+  public convenience init(postgres settings: PostgresSettings, on loop: EventLoop, readers: PostgresReaders?)
+  {
     self.init(.postgres(PostgresBackend(settings, on: loop, readers: readers)), loop: loop)
   }
 

@@ -1,4 +1,5 @@
 import CommandLine
+import Database
 import EventLog
 package import Features
 package import Observability
@@ -88,6 +89,7 @@ package final class OpenProjections: Sendable {
     defer { maintenance.unlock() }
     do {
       try await engine.adoptCurrentTables()
+      try await engine.readModels.readers?.checkPooler()
       unavailability.withLock { $0 = nil }
     } catch {
       unavailability.withLock { $0 = error }
@@ -110,7 +112,7 @@ package final class OpenProjections: Sendable {
       }
     }
     guard reasons.isEmpty else { return .notReady(reason: reasons.joined(separator: "; ")) }
-    return engine.readModels.connectionFailure.map {
+    return engine.readModels.readers?.failure.map {
       .degraded(reason: "the node gets no further connection to its database: \($0)")
     } ?? .ready
   }

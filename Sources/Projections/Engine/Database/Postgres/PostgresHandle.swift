@@ -90,8 +90,8 @@ final class PostgresHandle: @unchecked Sendable {
   func isQuiet() -> Bool {
     guard let connection, PQstatus(connection) == CONNECTION_OK else { return false }
     // Notices and changed settings are harmless. They are consumed to find out whether the end of the stream
-    // follows.
-    for _ in 0..<Self.readsMaximum where watch?.isReady(for: .readable) == true {
+    // follows. A connection that has never been used has no watch.
+    for _ in 0..<Self.readsMaximum where watch?.isReady(for: .readable) != false {
       guard PQconsumeInput(connection) == 1, PQisBusy(connection) == 0 else { return false }
     }
     return PQstatus(connection) == CONNECTION_OK

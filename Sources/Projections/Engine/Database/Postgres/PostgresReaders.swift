@@ -11,10 +11,12 @@ public final class PostgresReaders: Sendable {
 
   let forClients: PostgresPool
   let forNode: PostgresPool
+  private let hasPooler: Bool
 
   /// - Parameter loop: the event loop of the connections, on which all reads run.
   public init(_ settings: PostgresSettings, on loop: EventLoop) {
     forClients = PostgresPool(of: settings.readersMaximum, readingWith: settings.throughPooler, on: loop)
+    hasPooler = settings.hasPooler
     forNode = PostgresPool(of: Self.reservedCount, readingWith: settings, on: loop)
   }
 
@@ -24,6 +26,11 @@ public final class PostgresReaders: Sendable {
     let states = [forNode.state, forClients.state]
     return states.first { $0.lastFailure != nil && now.since($0.lastFailureTime) < Self.failureNotice }?
       .lastFailure
+  }
+
+  /// Throws if clients cannot read because the pooler is gone, which the node's own reads would not notice.
+  public func checkPooler() async throws(DatabaseError) {
+    if hasPooler && forClients.state.used == 0 { try await forClients.withConnection { _ in } }
   }
 
   /// Waits for running reads, and closes the connections.

@@ -52,6 +52,7 @@ public struct PostgresSettings: Sendable {
   public var readersMaximum = 8
   /// The parameters of a pooler through which clients read; nil if they read from the server itself.
   private var pooler: (parameters: [String: String], source: Secret)?
+  var hasPooler: Bool { pooler != nil }
   public var pipeline = Pipeline()
   public var answer = ResultLimits()
   /// The maximum number of bytes that libpq may buffer from an untrusted server, which also limits the size

@@ -36,7 +36,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   private var settings: PostgresSettings { connecting.withLock { $0 } }
   private let prefix: String
   /// The connections with which all generations are read.
-  private let readers: PostgresReaders
+  public let readers: PostgresReaders?
   /// The table of generations.
   private let catalogue: Catalogue
   /// A connection to the table of generations that is fenced by the leader's epoch. The leader of a cluster
@@ -134,7 +134,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
       case .full(let store): try await store.close()
       case .reading(let store): try await store?.close()
       }
-      await readers.close()
+      await readers?.close()
     } catch {
       throw .database(error)
     }
@@ -158,8 +158,6 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   }
 
   var isTakenOver: Bool { fencedCatalogue.withLock { $0 != nil } }
-
-  public var connectionFailure: DatabaseError? { readers.failure }
 
   public var location: String { "\(settings.target), schema \(prefix)" }
 

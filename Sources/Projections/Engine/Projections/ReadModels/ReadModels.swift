@@ -52,9 +52,8 @@ public protocol ReadModels: Sendable {
     throws(EngineError)
   /// Locks the former leaders of a cluster out of tables that its nodes share. It can be repeated.
   func takeOver(asLeaderOf log: EventLog) async throws(EngineError)
-  /// The error with which a database server has recently refused a connection.
-  var connectionFailure: DatabaseError? { get }
-
+  /// The node's connections for reading; nil for tables in files.
+  var readers: PostgresReaders? { get }
   /// The location for logs, without a password.
   var location: String { get }
   /// Closes the connections to the table of generations.
@@ -65,7 +64,7 @@ extension ReadModelDirectory {
   /// No takeover is needed, because no other node uses these files.
   public func takeOver(asLeaderOf log: EventLog) {}
 
-  public var connectionFailure: DatabaseError? { nil }
+  public var readers: PostgresReaders? { nil }
 }
 
 /// One build of a projection's tables. The current generation serves queries, a newer generation may be under
