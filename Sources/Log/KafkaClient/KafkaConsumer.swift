@@ -39,8 +39,12 @@ public final class KafkaConsumer: Sendable {
     ("queued.max.messages.kbytes", "65536"),
   ]
 
-  /// - Parameter group: the name under which `commit` stores positions, for lag monitors.
-  public init(_ settings: KafkaClientSettings, group: String) throws(KafkaClientError) {
+  /// - Parameters:
+  ///   - group: the name under which `commit` stores positions, for lag monitors.
+  ///   - seeksOften: true to shorten the broker's wait for new records, because `assign` takes effect only after that wait.
+  public init(_ settings: KafkaClientSettings, group: String, seeksOften: Bool = false)
+    throws(KafkaClientError)
+  {
     handle = try ClientHandle(
       RD_KAFKA_CONSUMER,
       settings.with(
@@ -49,7 +53,8 @@ public final class KafkaConsumer: Sendable {
           // This consumer has no session, so the timeout only limits how long a commit waits to find the group's coordinator.
           // If the consumer is closed meanwhile, librdkafka 2.0 keeps a core busy for the rest of that time.
           ("session.timeout.ms", "1000"),
-        ]))
+        ]
+      ).with(seeksOften ? [("fetch.wait.max.ms", "10")] : []))
   }
 
   /// Joins a consumer group, which assigns the partitions, until `close`. Without a committed position, a partition is read from its
@@ -70,7 +75,7 @@ public final class KafkaConsumer: Sendable {
 
   /// Replaces the partitions that are read.
   public func assign(_ positions: [KafkaPosition]) async throws(KafkaClientError) {
-    try await handle.lookUp(Set(positions.map(\.topic)))
+    try await handle.lookUp(positions.map { ($0.topic, $0.partition) })
     try await handle.perform { client throws(KafkaClientError) in
       let list = positions.list
       defer { rd_kafka_topic_partition_list_destroy(list) }

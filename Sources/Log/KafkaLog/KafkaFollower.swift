@@ -21,7 +21,8 @@ package final class KafkaFollower: @unchecked Sendable {
     let mayTrack: @Sendable (TopicName) -> Bool
 
     package init(
-      _ log: EventLog, currentAt: Timestamp?, mayTrack: @escaping @Sendable (TopicName) -> Bool = { _ in false }
+      _ log: EventLog, currentAt: Timestamp?,
+      mayTrack: @escaping @Sendable (TopicName) -> Bool = { _ in false }
     ) {
       self.log = log
       self.currentAt = currentAt
@@ -486,7 +487,7 @@ package final class KafkaFollower: @unchecked Sendable {
 // MARK: Cache
 
 extension PartitionBounds {
-  fileprivate var firstReadable: Int64 { max(first, min(deletedBefore, end)) }
+  var firstReadable: Int64 { max(first, min(deletedBefore, end)) }
 
   /// The reset after which a partition has no local records, and goes on at the end of the bounds.
   fileprivate var resetToEnd: PartitionReset {

@@ -94,11 +94,19 @@ public final class KafkaLog: Sendable {
   // MARK: Clients
 
   /// - Parameter prefetches: false to look at single records.
-  func consumer(prefetches: Bool = true) throws(KafkaClientError) -> KafkaConsumer {
+  func consumer(prefetches: Bool = true, seeksOften: Bool = false) throws(KafkaClientError) -> KafkaConsumer {
     // The queue keeps its size, because librdkafka stops fetching for a second whenever the queue is full.
     let limits = [("max.partition.fetch.bytes", "16384")]
     return try KafkaConsumer(
-      configuration.client.with(prefetches ? [] : limits), group: "varve.\(leaderTopic)")
+      configuration.client.with(prefetches ? [] : limits), group: "varve.\(leaderTopic)",
+      seeksOften: seeksOften)
+  }
+
+  /// Each new producer would log a notice about a setting of consumers.
+  private var producerClient: KafkaClientSettings {
+    var client = configuration.client
+    client.properties.removeAll { $0.name.hasPrefix("fetch.") }
+    return client
   }
 
   /// Fences the former producer, and returns the only producer that can now commit for a shared partition, or
@@ -106,7 +114,7 @@ public final class KafkaLog: Sendable {
   func fence(_ partition: PartitionID?) async throws(KafkaClientError) -> KafkaProducer {
     let topic = partition.map { name(of: $0.topic) } ?? leaderTopic
     let producer = try KafkaProducer(
-      configuration.client, transactionalID: "varve.\(topic).\(partition?.index ?? 0)",
+      producerClient, transactionalID: "varve.\(topic).\(partition?.index ?? 0)",
       messageBytesMaximum: Self.batchBytesMaximum, timeout: Self.transactionTimeout)
     do { try await producer.fence(within: .seconds(10)) } catch {
       await producer.close()
@@ -117,7 +125,7 @@ public final class KafkaLog: Sendable {
 
   func plainProducer() throws(KafkaClientError) -> KafkaProducer {
     try KafkaProducer(
-      configuration.client, transactionalID: nil, messageBytesMaximum: Self.batchBytesMaximum,
+      producerClient, transactionalID: nil, messageBytesMaximum: Self.batchBytesMaximum,
       timeout: Self.transactionTimeout)
   }
 

@@ -27,10 +27,13 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
   private static let cursorsMaximum = 64
   private static let probesMaximum = 256
   private static let readBytes = 1 << 20
-  /// The distance from the end, in records, within which reading is faster than a search.
+  /// The distance within which reading is faster than a search: in records from the end, and in bytes from any position.
   private static let nearEnd: Int64 = 64
+  private static let nearBytes = 256 << 10
   private static let patience = Duration.seconds(20)
   private static let idleTime = Duration.seconds(10)
+  /// The time for which a command takes the bounds that it has read for current.
+  private static let boundsLifetime = Duration.seconds(1)
   /// The event loop for reads from Kafka. Readers block the threads of their own loops' pools, so the work
   /// for those readers needs another loop.
   private static let loop = Result<EventLoop, any Error> {
@@ -40,6 +43,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
 
   /// The newest bounds that this process knows. A running node keeps them current.
   let bounds = LockedValue<[PartitionID: PartitionBounds]>([:])
+  /// True in a running node.
+  let areBoundsCurrent = LockedValue(false)
   package let externalTopics: [TopicName: any ExternalTopic]
   private let configuration: KafkaLog.Configuration
   private let turns = AsyncSemaphore(permits: consumersMaximum)
@@ -48,6 +53,7 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
   /// The cursors, least recently used first.
   private var cursors: [Cursor] = []
   private var isExpiring = false
+  private var boundsReadAt: MonotonicInstant?
   private var probes: [Key: [StampSearch.Probe]] = [:]
 
   package init(_ configuration: KafkaLog.Configuration) {
@@ -75,6 +81,17 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
         return try await search(range.partition, bounds) { $0.offset < end && $0.totals.latest < timestamp }
           .offset
       }
+    }
+  }
+
+  package func allOffsets(around range: RemoteRange) throws(LogError) -> Range<Int64> {
+    try block { [self] () async throws(LogError) in
+      if let boundsReadAt, time.monotonic.since(boundsReadAt) > Self.boundsLifetime,
+        !areBoundsCurrent.withLock({ $0 })
+      {
+        bounds.withLock { $0 = [:] }
+      }
+      return try await withBounds(of: range) { bounds, _ in bounds.firstReadable..<bounds.end }
     }
   }
 
@@ -122,6 +139,7 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
         }
         let all = try await kafka().withLeaderTopic { $0.bounds }
         bounds.withLock { $0 = all }
+        boundsReadAt = time.monotonic
         guard let found = all[id], found.topicID == topicID, found.end >= range.offsets.upperBound else {
           throw ReplicationError("the cluster does not have them; check event_log.kafka")
         }
@@ -157,7 +175,6 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
     var cursor = try await cursor(at: start, of: range.partition, bounds)
     if cursor.consumer == nil { cursor.machine.needsSeek = true }
     let consumer = try cursor.consumer ?? spareConsumer()
-    let recordBytes = max(1, Int(bounds.totals.bytes / max(1, bounds.end)))
     var batches = [RecordBatch]()
     var bytes = 0
     var since = time.monotonic
@@ -166,7 +183,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
         try Task.checkCancellation()
         let position = cursor.machine.position
         try await kafka().advance(
-          &cursor.machine, bounds, with: consumer, records: min(4096, 1 + Self.readBytes / recordBytes))
+          &cursor.machine, bounds, with: consumer,
+          records: min(4096, 1 + Self.readBytes / bounds.averageRecordBytes))
         let taken = try cursor.machine.takeBatches(before: end)
         batches += taken
         bytes += taken.reduce(0) { $0 + $1.bytes.count }
@@ -196,7 +214,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
     }
     var position: Int64?
     if offset > bounds.first && bounds.end - offset > Self.nearEnd {
-      position = try await search(id, bounds) { $0.offset < offset }.kafka
+      let tolerance = Int64(Self.nearBytes / bounds.averageRecordBytes)
+      position = try await search(id, bounds, tolerance: tolerance) { $0.offset < offset }.kafka
     }
     return Cursor(machine: .reading(id, from: offset, at: position, bounds), used: time.monotonic)
   }
@@ -206,7 +225,7 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
     if idle.count >= Self.consumersMaximum, let consumer = cursors[idle[0]].consumer.take() {
       return consumer
     }
-    return try kafka().consumer()
+    return try kafka().consumer(seeksOften: true)
   }
 
   private func expireCursors(on loop: EventLoop) async {
@@ -225,7 +244,8 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
   /// Returns the position after the last record for which `isEarly` is true, as an offset in Kafka and in the
   /// log. Probes are cached, so a repeated search needs no request.
   func search(
-    _ id: PartitionID, _ bounds: PartitionBounds, isEarly: @escaping @Sendable (StampSearch.Probe) -> Bool
+    _ id: PartitionID, _ bounds: PartitionBounds, tolerance: Int64 = 0,
+    isEarly: @escaping @Sendable (StampSearch.Probe) -> Bool
   )
     async throws -> (kafka: Int64, offset: Int64)
   {
@@ -233,10 +253,11 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
       let key = Key(topicID: bounds.topicID, index: id.index)
       let kafka = try kafka()
       var search = StampSearch(bounds, isEarly: isEarly)
+      search.tolerance = tolerance
       for probe in probes[key] ?? [] { search.take(probe) }
       if search.next == nil { return search.place }
       search.floor = try await kafka.extent(of: id).first
-      let consumer = try kafka.consumer(prefetches: false)
+      let consumer = try kafka.consumer(prefetches: false, seeksOften: true)
       return try await withCleanup {
         while let middle = search.next {
           guard let probe = try await kafka.probe(id, at: middle, bounds, with: consumer) else {
@@ -279,6 +300,10 @@ package final class KafkaRecords: RemoteRecords, @unchecked Sendable {
     }
     if let failure { throw failure }
   }
+}
+
+extension PartitionBounds {
+  fileprivate var averageRecordBytes: Int { max(1, Int(totals.bytes / max(1, end))) }
 }
 
 extension KafkaLog {

@@ -13,6 +13,10 @@ public import Runtime
 ///
 /// `@unchecked Sendable`: its variables are used on its loop only. Other threads use `inbox` and `published`.
 public final class KafkaReplicator: PartitionAssigner, @unchecked Sendable {
+  private struct Ability {
+    var takesPartitions: @Sendable () -> Bool = { false }
+  }
+
   private struct Inbox {
     var partitions: Set<PartitionID> = []
     var isPosted = false
@@ -56,7 +60,7 @@ public final class KafkaReplicator: PartitionAssigner, @unchecked Sendable {
   private let published: PublishedStatus
   private let lastCurrent: LockedValue<Timestamp?>
   private let mayTrack: @Sendable (TopicName) -> Bool
-  private let takesPartitions = LockedValue<@Sendable () -> Bool>({ false })
+  private let ability = LockedValue(Ability())
   private var host: PeerHost?
   private var authorized = AuthorizedPeers()
   private var tasks: [Task<Void, Never>] = []
@@ -115,6 +119,7 @@ public final class KafkaReplicator: PartitionAssigner, @unchecked Sendable {
     known = configuration.leadership
     id = PeerID(configuration.key.publicKey)
     records = log.remote as? KafkaRecords ?? KafkaRecords(kafka.configuration)
+    records.areBoundsCurrent.withLock { $0 = true }
     var loops = EventLoopGroup.Configuration(loops: 1)
     loops.name = "replication"
     loops.poolThreads = 2
@@ -385,7 +390,7 @@ public final class KafkaReplicator: PartitionAssigner, @unchecked Sendable {
     var request = Poll()
     request.isBarrier = isBarrier
     request.isCurrent = isCurrent
-    request.takesPartitions = !isStopping && takesPartitions.withLock { $0 }()
+    request.takesPartitions = !isStopping && ability.withLock { $0 }.takesPartitions()
     request.lag = follower?.lag ?? 0
     request.replica = (log.replica?.replica ?? .zero).field
     let timeout = isBarrier ? timing.blockage : timing.electionTimeout
@@ -534,7 +539,7 @@ public final class KafkaReplicator: PartitionAssigner, @unchecked Sendable {
   }
 
   public func takePartitions(while isAble: @escaping @Sendable () -> Bool) {
-    takesPartitions.withLock { $0 = isAble }
+    ability.withLock { $0.takesPartitions = isAble }
   }
 
   package func installation() async -> Installation? {
@@ -606,7 +611,9 @@ extension KafkaReplicator: ReplicationDelegate {
   }
 
   public func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws(LogError) {
-    try await asLeader("has not accepted the topic \(topic)") { try await $0.prepare(topic, id: id, settings) }
+    try await asLeader("has not accepted the topic \(topic)") {
+      try await $0.prepare(topic, id: id, settings)
+    }
   }
 
   /// The work cannot be cancelled, because a client that gives up would otherwise cancel a transaction and end the term.

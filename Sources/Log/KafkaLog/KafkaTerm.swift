@@ -189,7 +189,9 @@ final class KafkaTerm: @unchecked Sendable {
       isPending = []
       var unfinished: [PartitionID] = []
       // Compaction keeps only the last end of a partition, which a writer that was frozen may have sent late.
-      for id in writer.bounds.keys where isForced && writer.isShared(id) { storeBounds(of: id, in: &transaction) }
+      for id in writer.bounds.keys where isForced && writer.isShared(id) {
+        storeBounds(of: id, in: &transaction)
+      }
       for id in exchange(&pending, with: []) {
         guard !transaction.isFull else {
           noteProgress(of: [id])

@@ -92,7 +92,9 @@ extension KafkaLog {
 
   /// Fences the writers of the shared partitions among `partitions`, which also ends their open transactions.
   func fenceWriters(of partitions: [PartitionID], in bounds: [PartitionID: PartitionBounds]) async throws {
-    _ = try await withEach(partitions.filter { isShared($0, in: bounds) }) { try await self.fence($0).close() }
+    _ = try await withEach(partitions.filter { isShared($0, in: bounds) }) {
+      try await self.fence($0).close()
+    }
   }
 
   /// Fences the writers of all shared partitions, and returns the ends of all that those writers have committed.

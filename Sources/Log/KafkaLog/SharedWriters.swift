@@ -65,7 +65,8 @@ final class SharedWriters: @unchecked Sendable {
   }
 
   private func isOutdated(_ slot: Slot, of id: PartitionID) -> Bool {
-    guard let own = slot.writer?.bounds, let follower = replicator.follower, follower.hasReadLeaderTopic else {
+    guard let own = slot.writer?.bounds, let follower = replicator.follower, follower.hasReadLeaderTopic
+    else {
       return false
     }
     return follower.bounds[id].map { $0.topicID != own.topicID || $0.kafkaEnd > own.kafkaEnd } ?? true
@@ -172,7 +173,8 @@ final class SharedWriters: @unchecked Sendable {
   {
     slot.busySince = replicator.now
     defer { slot.busySince = nil }
-    try await writer.commit(records, epoch: replicator.known.epoch, now: replicator.loop.time.wall.milliseconds)
+    try await writer.commit(
+      records, epoch: replicator.known.epoch, now: replicator.loop.time.wall.milliseconds)
     try await publish(writer.bounds, of: id)
   }
 

@@ -14,6 +14,8 @@ struct EventRoutes: Sendable {
   private static let bodyBytesMaximum = 1 << 20
   /// A page of a history ends early after this size.
   private static let pageBytes = 4 << 20
+  /// The time after which a page of a history ends early, if its events have to be fetched from Kafka one by one.
+  private static let remotePageTime = Duration.milliseconds(500)
 
   let service: QueryService
   let log: EventLog
@@ -134,10 +136,17 @@ struct EventRoutes: Sendable {
     var bytes: Int = 0
     var last: Int64 = start
     var batch: [StoredRecord] = []
+    var options = BatchReader.Options()
+    options.blockBytes = 16 << 10
+    var subscription = try partition.subscription(from: partition.extent().end, options: options)
+    let deadline = SystemTime().monotonic.advanced(by: Self.remotePageTime)
     for (version, offset) in found.events where bytes < Self.pageBytes {
+      if last > start && partition.remoteOffsets.contains(offset) && SystemTime().monotonic > deadline {
+        break
+      }
       last = version
       if offset > batch.last?.offset ?? -1 {
-        batch = try await records(of: ByteBuffer(key), inBatchAt: offset, of: partition)
+        batch = try await records(of: ByteBuffer(key), inBatchAt: offset, of: partition, with: &subscription)
       }
       // Retention, compaction or an erasure may have removed the event.
       guard let stored = batch.first(where: { $0.offset == offset }) else { continue }
@@ -161,17 +170,16 @@ struct EventRoutes: Sendable {
     let events: [(version: Int64, offset: Int64)]
   }
 
-  private func records(of key: ByteBuffer, inBatchAt offset: Int64, of partition: Partition) async throws
-    -> [StoredRecord]
-  {
+  private func records(
+    of key: ByteBuffer, inBatchAt offset: Int64, of partition: Partition,
+    with subscription: inout LogSubscription
+  ) async throws -> [StoredRecord] {
     guard offset >= partition.extent().first.value else { return [] }
     // With PostgreSQL, a follower's log may be behind the tables.
     if offset >= partition.extent().end.value {
       try await RequestBarrier.scope(passesOnce: false) { try await log.passBarrier() }
     }
-    var options = BatchReader.Options()
-    options.blockBytes = 16 << 10
-    var subscription = try partition.subscription(from: LogOffset(offset), options: options)
+    try subscription.seek(to: LogOffset(offset))
     guard let batch = try await subscription.nextIfAny() else { return [] }
     let payload = try batch.payload()
     var found: [StoredRecord] = []

@@ -11,6 +11,8 @@ public protocol RemoteRecords: AnyObject, Sendable {
   func batchesBlocking(in range: RemoteRange) throws(LogError) -> [RecordBatch]
   /// An offset before which all records of a range are older than a time. It blocks.
   func offset(before timestamp: Int64, in range: RemoteRange) throws(LogError) -> Int64
+  /// All offsets that the store has of the partition of a range, which may go on after the range. It blocks.
+  func allOffsets(around range: RemoteRange) throws(LogError) -> Range<Int64>
 }
 
 /// Offsets of a partition that are not on the node's disk.

@@ -156,6 +156,14 @@ public struct BatchReader: Sendable {
 
   // MARK: Before the local start
 
+  /// Moves forwards to an offset that has been fetched from the remote store already; false if it is another offset.
+  mutating func skipFetched(to offset: LogOffset) -> Bool {
+    guard offset >= nextOffset, offset.value < fetched.last?.header.nextOffset ?? 0 else { return false }
+    fetched = fetched.drop { $0.header.nextOffset <= offset.value }
+    nextOffset = offset
+    return true
+  }
+
   private func dueFetch() throws(LogError) -> (store: any RemoteRecords, range: RemoteRange)? {
     segment == nil && fetched.isEmpty ? try source.remoteRange(from: nextOffset) : nil
   }

@@ -4,7 +4,7 @@ import Runtime
 
 /// Reads the segments of a partition that this process does not write, without locks. The end is the writer's
 /// published high watermark. Without a writer, and in a Kafka broker's directory, the end is the end of the
-/// last valid batch.
+/// last valid batch. The end of a tracked partition is in the remote store.
 final class DirectorySource: BatchSource {
   let directory: SegmentDirectory
   let remote: (any RemoteRecords)?
@@ -22,6 +22,8 @@ final class DirectorySource: BatchSource {
     /// The first high watermark that was read, and the end of the partition for as long as the file has that
     /// value.
     var recovered: (highWatermark: Int64, end: Int64)?
+    /// The offsets in the remote store when the local segments were last found empty.
+    var tracked: Range<Int64>?
     /// A file watch that is kept for reuse.
     var watch: FileWatch?
   }
@@ -118,11 +120,29 @@ final class DirectorySource: BatchSource {
 
   // MARK: Offsets
 
-  var remoteOffsets: Range<Int64> { state.withLock { $0.listing.remoteOffsets } }
+  var remoteOffsets: Range<Int64> {
+    let (listed, tracked) = state.withLock { ($0.listing.remoteOffsets, $0.tracked) }
+    guard let tracked, tracked.upperBound > listed.upperBound else { return listed }
+    return tracked
+  }
 
   /// The range of durable records. Other records are not visible, whatever the isolation level.
   func extent(_ isolation: ReadIsolation) throws(LogError) -> OffsetRange {
-    do throws(FileError) { return try durableExtent() } catch { throw .file(error) }
+    let local = try LogError.wrapFileErrors { () throws(FileError) in
+      if remote != nil { try refresh() }
+      return try durableExtent()
+    }
+    guard let remote else { return local }
+    let listing = state.withLock { $0.listing }
+    if listing.hasRemoteStart && listing.first?.base == local.end.value {
+      let offsets = try remote.allOffsets(
+        around: RemoteRange(directory: directory, offsets: listing.remoteOffsets))
+      state.withLock { $0.tracked = offsets }
+    }
+    guard let tracked = state.withLock({ $0.tracked }), tracked.upperBound > local.end.value else {
+      return local
+    }
+    return OffsetRange(first: LogOffset(tracked.lowerBound), end: LogOffset(tracked.upperBound))
   }
 
   /// The current end, with the beginning from the last listing.
@@ -268,24 +288,22 @@ extension DirectorySource {
   func waitForMore(from offset: LogOffset, timeout: Duration) throws(LogError) -> Bool {
     let time = SystemTime()
     let deadline = time.monotonic.advanced(by: timeout)
-    do throws(FileError) {
-      // The watch is reused, because the kernel delays the removal of a watch.
-      let watch = try takeWatch()
-      defer { returnWatch(watch) }
-      while true {
-        // Armed before the check, so that later changes are not missed.
-        try arm(watch)
-        if try durableExtent().end > offset { return true }
-        let remaining = deadline.since(time.monotonic)
-        if remaining == .zero { return false }
-        if let watch {
-          _ = try watch.wait(for: min(remaining, Self.pollInterval))
-        } else {
-          pause(min(remaining, Self.fallbackPollInterval))
+    // The watch is reused, because the kernel delays the removal of a watch.
+    let watch = try LogError.wrapFileErrors { () throws(FileError) in try takeWatch() }
+    defer { returnWatch(watch) }
+    while true {
+      // Armed before the check, so that later changes are not missed.
+      try LogError.wrapFileErrors { () throws(FileError) in try arm(watch) }
+      if try extent(.durable).end > offset { return true }
+      let remaining = deadline.since(time.monotonic)
+      if remaining == .zero { return false }
+      if let watch {
+        _ = try LogError.wrapFileErrors { () throws(FileError) in
+          try watch.wait(for: min(remaining, Self.pollInterval))
         }
+      } else {
+        pause(min(remaining, Self.fallbackPollInterval))
       }
-    } catch {
-      throw .file(error)
     }
   }
 
@@ -323,6 +341,7 @@ struct SegmentListing: Sendable {
   /// The offset before which a request has deleted the records; 0 if there was no such request.
   let logStart: Int64
   let remoteOffsets: Range<Int64>
+  let hasRemoteStart: Bool
 
   static let empty = SegmentListing(entries: [], logStart: 0)
 
@@ -332,6 +351,7 @@ struct SegmentListing: Sendable {
   private init(entries: ContiguousArray<Entry>, logStart: Int64, remoteStart: Int64? = nil) {
     self.entries = entries
     self.logStart = logStart
+    hasRemoteStart = remoteStart != nil
     remoteOffsets = RemoteStart.offsets(
       from: remoteStart, deletedBefore: logStart, localStart: entries.first?.base ?? 0)
   }

@@ -16,6 +16,12 @@ public struct LogSubscription: Sendable {
 
   public var nextOffset: LogOffset { reader.nextOffset }
 
+  /// Moves to an offset. Unlike a new subscription, this one keeps the records that it has fetched from a remote store.
+  public mutating func seek(to offset: LogOffset) throws(LogError) {
+    if reader.skipFetched(to: offset) { return }
+    reader = try BatchReader(partition.table, from: offset, options: reader.options)
+  }
+
   /// Waits for the next batch. Throws `LogError.cancelled` if the task is cancelled, and `LogError.closed` if
   /// the log is closed and everything was read.
   public mutating func next() async throws(LogError) -> RecordBatch {

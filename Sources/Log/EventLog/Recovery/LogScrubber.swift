@@ -36,7 +36,7 @@ public struct LogScrubber: Sendable {
     self.log = log
     for partition in log.partitions {
       let bases = partition.table.segments.map(\.base)
-      for (base, end) in zip(bases, bases.dropFirst() + [partition.extent().end.value]) where base < end {
+      for (base, end) in zip(bases, bases.dropFirst() + [partition.progress.highWatermark]) where base < end {
         sections.append(Section(partition: partition, base: base, next: LogOffset(base), end: LogOffset(end)))
       }
     }
@@ -117,7 +117,7 @@ public struct LogScrubber: Sendable {
     let partition = section.partition
     section.next = max(section.next, LogOffset(partition.progress.first))
     // A partition that refuses appends is reported already.
-    guard partition.status == .open, section.next < section.end else { return (nil, 0) }
+    guard partition.status == .open, !partition.isTracked, section.next < section.end else { return (nil, 0) }
     do throws(LogError) {
       var options = BatchReader.Options()
       options.blockBytes = blockBytes

@@ -425,7 +425,8 @@ extension EventLog {
       }
       if let projection = old.settings.guardedBy, settings.partitions != old.settings.partitions {
         throw .invalidSetting(
-          topic: name.text, key: "partitions", reason: "it cannot change while \(projection) guards the topic")
+          topic: name.text, key: "partitions", reason: "it cannot change while \(projection) guards the topic"
+        )
       }
       if settings == old.settings { return try self.topic(name) }
       if !acceptsLoss { try await self.requireRebuilds(from: name, with: settings) }

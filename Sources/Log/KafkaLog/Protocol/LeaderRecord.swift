@@ -106,7 +106,9 @@ enum LeaderRecord: Hashable, Sendable {
       self = .heartbeat(
         successor: try? PeerID(parsing: Varve_KafkaLog_V1_Heartbeat(serializedBytes: value).successor))
     } else if let prefix = [Self.boundsPrefix, Self.endPrefix].first(where: key.hasPrefix) {
-      guard let partition = PartitionID(directoryName: String(key.dropFirst(prefix.count))) else { return nil }
+      guard let partition = PartitionID(directoryName: String(key.dropFirst(prefix.count))) else {
+        return nil
+      }
       let bounds = try record.value.map { try PartitionBounds(Varve_KafkaLog_V1_Bounds(serializedBytes: $0)) }
       self = prefix == Self.endPrefix ? .end(partition, bounds) : .bounds(partition, bounds)
     } else if key.hasPrefix(Self.announcementPrefix),

@@ -36,6 +36,8 @@ struct StampSearch {
   private(set) var place: (kafka: Int64, offset: Int64)
   /// The first offset of the brokers, which compaction may have moved.
   var floor: Int64 = 0
+  /// The number of offsets by which `place` may be too early.
+  var tolerance: Int64 = 0
   private var high: Int64
   private let isEarly: (Probe) -> Bool
 
@@ -48,7 +50,7 @@ struct StampSearch {
   /// The Kafka offset to probe; nil when `place` is found.
   var next: Int64? {
     let low = max(place.kafka, floor)
-    return low < high ? low + (high - low) / 2 : nil
+    return high - low > tolerance ? low + (high - low) / 2 : nil
   }
 
   /// Narrows the search with a probe of the partition, which may come from an earlier search.

@@ -26,7 +26,9 @@ public struct Ownership: Hashable, Sendable {
 
     func share(of node: PeerID, in name: String) -> Int { groups[name, default: []].count { $0 == node } }
     func move(from old: PeerID, to new: PeerID, in name: String) {
-      guard let index = groups[name]?.lastIndex(of: old) else { preconditionFailure("the node has a partition") }
+      guard let index = groups[name]?.lastIndex(of: old) else {
+        preconditionFailure("the node has a partition")
+      }
       groups[name]?[index] = new
       totals[old]? -= 1
       totals[new]? += 1
