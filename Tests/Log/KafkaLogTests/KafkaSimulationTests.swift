@@ -3,6 +3,7 @@ import Testing
 
 @Suite struct KafkaSimulationTests {
   private static let steps = 2000
+  private static let sharedSteps = 6000
 
   @Test func randomFaultsViolateNoInvariant() throws {
     var acknowledged: Int64 = 0
@@ -17,7 +18,7 @@ import Testing
   @Test func writersOfSharedPartitionsViolateNoInvariant() throws {
     var committed = 0
     for seed: UInt64 in 0..<(TestLength.isLong ? 2000 : 20) {
-      let simulation = try SharedSimulation(seed: seed, steps: Self.steps)
+      let simulation = try SharedSimulation(seed: seed, steps: Self.sharedSteps)
       #expect(simulation.violation == nil, "seed \(seed)")
       committed += simulation.committed.joined().count
     }
@@ -29,7 +30,9 @@ import Testing
   {
     let seeds: Range<UInt64> = 0..<500
     #expect(
-      try seeds.contains { try SharedSimulation(seed: $0, steps: Self.steps, bug: bug).violation != nil })
+      try seeds.contains {
+        try SharedSimulation(seed: $0, steps: Self.sharedSteps, bug: bug).violation != nil
+      })
   }
 
   @Test(arguments: PlantedKafkaBug.allCases) func aPlantedBugIsFound(bug: PlantedKafkaBug) throws {

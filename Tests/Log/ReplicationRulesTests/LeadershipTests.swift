@@ -66,7 +66,7 @@ import Testing
 
   @Test(arguments: [
     // A later format, and an unknown field in the leader.
-    "\u{48}\u{01}", "\u{22}\u{02}\u{78}\u{01}",
+    "\u{48}\u{02}", "\u{22}\u{02}\u{78}\u{01}",
   ])
   func aValueThatThisReleaseCannotKeepIsRefused(addition: String) throws {
     let bytes = try encode(Leadership(nodes: 3), adding: addition)
@@ -85,12 +85,32 @@ import Testing
     }
   }
 
-  @Test(arguments: [
-    ([0, 1, 2], 0, "ABCABC"), ([2, 1, 0], 1, "BACBAC"), ([3, 1], 3, "DBDBDB"), ([2], 2, "CCCCCC"),
-  ])
-  func theNodesInSyncLeadThePartitionsInTurn(inSync: [Int], leader: Int, expected: String) {
-    let value = Leadership(nodes: 4, inSync: inSync, leader: leader)
-    #expect((0..<6).map { value.roster.name(of: value.leader(ofPartition: $0)) }.joined() == expected)
+  @Test func partitionsSpreadEvenlyAndFewOfThemMove() throws {
+    var value = Leadership(nodes: 6)
+    let nodes = value.roster.nodes.map(\.id)
+    var ownership = Ownership()
+    for (name, count) in [("a", 8), ("b", 8), ("c", 1), ("d", 1), ("e", 3), ("f", 64)] {
+      ownership.groups[name] = Array(repeating: nodes[0], count: count)
+    }
+    var former = [nodes[0]]
+    for indexes in [[0, 1], [0, 1, 2], [0, 1, 2, 3], [0, 2, 3], [0, 2, 3, 5], [2, 3, 5], [2, 3, 5]] {
+      let present = indexes.map { nodes[$0] }
+      let before = ownership
+      ownership.balance(among: present)
+      for owners in Array(ownership.groups.values) + [Array(ownership.groups.values.joined())] {
+        let shares = present.map { node in owners.count { $0 == node } }
+        #expect(shares.reduce(0, +) == owners.count && (shares.max() ?? 0) - (shares.min() ?? 0) <= 1)
+      }
+      // A move concerns the node that has come or gone, apart from a few that even out the remainders of the groups.
+      let changed = Set(present).symmetricDifference(former)
+      let moves = ownership.groups.flatMap { zip(before.groups[$0] ?? [], $1) }.filter { $0 != $1 }
+      #expect(moves.count { changed.isDisjoint(with: [$0, $1]) } <= (changed.isEmpty ? 0 : 2))
+      former = present
+    }
+    value.ownership = ownership
+    #expect(try Leadership(encoded: value.encoded()) == value)
+    #expect(
+      value.owner(of: 9, in: "a") == ownership.groups["a"]?[1] && value.owner(of: 0, in: "z") == nodes[0])
   }
 
   @Test func theMinimumExceedsTheNodesThatMayBeLost() {

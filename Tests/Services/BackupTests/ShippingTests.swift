@@ -381,7 +381,9 @@ private func increment(_ number: Int) -> FilePath {
   }
 
   /// Ships the records "early" and "late" of `jobs`, and puts back some folders of the log as they were between the two.
-  private func putBack(_ folders: String...) async throws -> (SimulatedFileSystem, backup: SimulatedFileSystem) {
+  private func putBack(_ folders: String...) async throws -> (
+    SimulatedFileSystem, backup: SimulatedFileSystem
+  ) {
     let disk = SimulatedFileSystem()
     let backup = SimulatedFileSystem()
     try await ShippedLog.with(disk, backup: backup) { site in

@@ -1,5 +1,6 @@
 """A node with a Kafka port or a broker of Apache Kafka, and librdkafka's clients for them."""
 
+import contextlib
 import json
 import os
 import signal
@@ -118,3 +119,18 @@ class ApacheKafka(Clients):
 def new_broker(folder):
     """Apache Kafka if KAFKA_HOME names a release, and otherwise the stand-in."""
     return (ApacheKafka if KAFKA_HOME else Broker)(folder)
+
+
+@contextlib.contextmanager
+def production_brokers(folder):
+    """Yields the addresses of three brokers of Apache Kafka if KAFKA_HOME is set, and otherwise of the strict stand-in."""
+    with contextlib.ExitStack() as stack:
+        if KAFKA_HOME:
+            controllers = [f"127.0.0.1:{free_port()}" for _ in range(3)]
+            brokers = [stack.enter_context(ApacheKafka(folder / f"kafka{n}", controllers, n).launch()) for n in (1, 2, 3)]
+            yield [broker.wait_until_ready().address for broker in brokers]
+        else:
+            broker, proxy, address = strict_broker(folder)
+            stack.enter_context(broker)
+            stack.callback(proxy.kill)
+            yield [address]

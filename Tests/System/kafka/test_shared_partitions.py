@@ -1,6 +1,7 @@
 """Partitions of sync, which have a transactional ID each."""
 
 import contextlib
+import shutil
 
 from confluent_kafka import Producer
 
@@ -12,7 +13,7 @@ from .broker import new_broker
 from .test_engine import CONFIGURATION_ERROR, command, in_kafka, node_of, start
 
 
-def test_the_open_transaction_of_a_dead_writer_stops_neither_writes_nor_an_election_nor_a_trim_nor_a_move(folder):
+def test_a_dead_writer_loses_no_commit_and_stops_neither_an_election_nor_a_trim_nor_a_move(folder):
     kafka, provider, port = new_broker(folder / "kafka").start(), IdentityProvider(), free_port()
     provider.open()
     node = node_of(kafka.address, folder)
@@ -30,21 +31,35 @@ def test_the_open_transaction_of_a_dead_writer_stops_neither_writes_nor_an_elect
         producer = Producer({"bootstrap.servers": kafka.address} | settings)
         producer.init_transactions(PATIENCE)
         producer.begin_transaction()
-        producer.produce("lake.varve.leader", None, "bounds/sync-1")
+        producer.produce("lake.sync", "never committed", partition=1)
         assert producer.flush(PATIENCE) == 0
 
-    def transactions():
-        return sum(message.key().startswith(b"bounds/sync-") for message in in_kafka(kafka, "lake.varve.leader"))
+    def published(prefix):
+        return [message for message in in_kafka(kafka, "lake.varve.leader") if message.key().startswith(prefix)]
+
+    def take_ends_back(earlier):
+        """Leaves varve.leader as if the writers had died between their commits and the records with their ends."""
+        producer = Producer({"bootstrap.servers": kafka.address})
+        for key, value in [("end/sync-0", None), ("end/sync-1", None)] + [
+            (message.key(), message.value()) for message in earlier
+        ]:
+            producer.produce("lake.varve.leader", value, key)
+        assert producer.flush(PATIENCE) == 0
 
     with contextlib.closing(provider):
         start(node)
         push_and_pull()
-        before = transactions()
+        before, bounds = len(published(b"end/sync-")), published(b"bounds/sync-")
         push_and_pull()
-        assert transactions() == before + len(pushers)
+        assert len(published(b"end/sync-")) == before + len(pushers)
 
         die_in_transaction()
-        node.wait_for_lines("ending the open transactions of shared partitions")
+        push_and_pull()
+
+        node.kill()
+        shutil.rmtree(node.data)
+        take_ends_back(bounds)
+        start(node)
         push_and_pull()
 
         node.kill()

@@ -168,7 +168,7 @@ def test_no_other_writer_gets_past_the_guard(node):
     run(["kcat", "-P", "-b", node.settings["kafka.listen"], "-t", "closed"], input="{}\n", code=1)
     detour.append(event("a", "Opened", -1), status=400)
     assert "guards the topic" in detour.declare(BANK.replace("{name}", "closed"), code=65).stderr
-    assert "one partition" in node.run("log", "topic", "alter", "closed", "--partitions=2", code=64).stderr
+    assert "cannot change" in node.run("log", "topic", "alter", "closed", "--partitions=2", code=64).stderr
     assert bank.append(event("a", "Opened", 0))["position"][0].startswith("closed-0@1.")
     node.run("projections", "drop", "closed")
     bank.declare()

@@ -99,7 +99,8 @@ struct KafkaReplication: ReplicationEngine {
     let reserved = node.reservedNames
     return { [sharesTables = node.sharesTablesInCluster] topic in
       let isOwn = reserved.contains(topic: topic.text) || reserved.internalTopics.contains(topic.text)
-      let isOfProjection = [TopicName.changesPrefix, TopicName.orderPrefix].contains(where: topic.text.hasPrefix)
+      let isOfProjection = [TopicName.changesPrefix, TopicName.orderPrefix].contains(
+        where: topic.text.hasPrefix)
       return sharesTables && (isOfProjection || !isOwn)
     }
   }

@@ -267,7 +267,9 @@ extension NodeConfiguration {
     var parts: [String: String] = [:]
     parts["bangumi.redis"] = try bangumi.redis.map { try RedisServer($0, name: "bangumi.redis").target }
     let postgres = projections.postgres
-    for (key, secret) in [("connection", postgres.connection), ("reading_connection", postgres.readingConnection)] {
+    for (key, secret) in [
+      ("connection", postgres.connection), ("reading_connection", postgres.readingConnection),
+    ] {
       parts["projections.postgres.\(key)"] = try secret.map { try PostgresSettings($0.reveal()).target }
     }
     parts["cluster.bootstrap.secret"] = cluster.bootstrap.secret?.reveal()

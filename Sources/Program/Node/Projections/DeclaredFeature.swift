@@ -130,7 +130,9 @@ package struct DeclaredFeature: NodeFeature {
       folder.lead(scope, with: catalogue) { try configuration.eventSchemas() }
       scope.every(.seconds(1), "declaration-folder", after: .zero, on: loop) { try await folder.scan() }
     }
-    try await appends.start(scope, onFollowers: hasOwners) { request, _ in try await catalogue.append(request) }
+    try await appends.start(scope, onFollowers: hasOwners) { request, _ in
+      try await catalogue.append(request)
+    }
     if let assigner { takePartitions(from: assigner, for: catalogue, replication?.control.fitness, scope) }
     try await divergences.start(scope) { [weak catalogue] name, _ in catalogue?.noteDivergence(of: name) }
     try await buildFailures?.start(scope) { [weak catalogue] name, _ in catalogue?.buildFailure(of: name) }

@@ -33,7 +33,8 @@ struct PartitioningParser {
     let number = try arguments.word("the number of partitions")
     guard let count = Int(number.text), Partitioning.counts.contains(count) else {
       throw number.error(
-        "the number of partitions must be from \(Partitioning.counts.lowerBound) to \(Partitioning.counts.upperBound)")
+        "the number of partitions must be from \(Partitioning.counts.lowerBound) to \(Partitioning.counts.upperBound)"
+      )
     }
     guard arguments.take("by") else { throw arguments.expected("the word by") }
     let column = try arguments.word("the name of a column").text.lowercased()
@@ -52,7 +53,8 @@ struct PartitioningParser {
     let offset = tableOffsets[table.name] ?? 0
     guard table.column(column)?.type == .text, table.key.contains(column) else {
       return SourceError(
-        at: offset, "the primary key of \(table.name) has no text column \(column), by which the file is partitioned",
+        at: offset,
+        "the primary key of \(table.name) has no text column \(column), by which the file is partitioned",
         hint: "add `\(column) text` to the table, and to its primary key")
     }
     return checker.keys(of: table).first { !$0.contains(column) }.map { key in
@@ -80,7 +82,8 @@ struct PartitioningParser {
       return SourceError(
         at: source.source.offset,
         "the statement may \(inserts ? "insert" : "touch") rows of \(table) that belong to another key than its event",
-        hint: inserts ? "give \(column) the value \(key)" : "add `\(column) = \(key)` to each condition on \(table)")
+        hint: inserts
+          ? "give \(column) the value \(key)" : "add `\(column) = \(key)` to each condition on \(table)")
     }
   }
 }

@@ -93,7 +93,9 @@ final class ChangePublisher {
   private var topic: ChangeTopic?
 
   /// - Parameter isOwner: true if this node publishes the changes whether or not it leads.
-  init(of relation: Relation, in tables: OpenGeneration, _ state: TablesState, isOwner: Bool, log: EventLog) throws {
+  init(of relation: Relation, in tables: OpenGeneration, _ state: TablesState, isOwner: Bool, log: EventLog)
+    throws
+  {
     self.isOwner = isOwner
     let declaration = tables.declaration
     self.relation = relation

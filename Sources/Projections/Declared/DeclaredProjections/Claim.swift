@@ -43,7 +43,8 @@ struct Claim: Sendable {
 
   /// Locks the claim for the rest of a transaction, and returns the positions of its partitions.
   func lock(in tables: Tables) async throws -> Positions {
-    let (first, end) = (Self.prefix, Self.prefix + "a")
+    let first = Self.prefix
+    let end = Self.prefix + "a"
     try tables.writer.write(
       "UPDATE varve_state SET name = name WHERE name > ?1 AND name < ?2 AND value = ?3", first, end, token)
     let found = try await tables.reader.rows(

@@ -70,7 +70,9 @@ public struct Revision: Equatable, Sendable {
   public var actor: String { event.actor }
   public var milliseconds: Int64 { event.timeMs }
   /// For each partition, the offset of the first event that the guard has accepted; nil if the revision has no guard.
-  public var guardedFrom: [Int64]? { event.hasGuardedFrom ? [event.guardedFrom] + event.furtherGuardedFrom : nil }
+  public var guardedFrom: [Int64]? {
+    event.hasGuardedFrom ? [event.guardedFrom] + event.furtherGuardedFrom : nil
+  }
 
   /// The offsets of a guarded topic whose events no guard has accepted.
   var foreignOffsets: [Range<Int64>] {
@@ -83,7 +85,8 @@ public struct Revision: Equatable, Sendable {
   /// True if a guard has accepted the event at an offset, so that `@errors` does not apply to the event.
   func isAccepted(_ offset: Int64, of partition: PartitionID) -> Bool {
     guard event.hasGuardedFrom else { return false }
-    let first = partition.index == 0 ? event.guardedFrom : event.furtherGuardedFrom.dropFirst(partition.index - 1).first
+    let first =
+      partition.index == 0 ? event.guardedFrom : event.furtherGuardedFrom.dropFirst(partition.index - 1).first
     return offset >= first ?? .max && !foreignOffsets.contains { $0.contains(offset) }
   }
 
@@ -393,7 +396,10 @@ public struct DeclarationHistory: Sendable {
       }
     } else if let event = try RevisionActivated(record), let name = ProjectionName(event.projection) {
       if event.hasGuardedEnd { recordEnd(ofGuard: entries[name]?.active, at: event.guardedEnd) }
-      if event.hasFirstDecision { entries[name]?.firstDecisions[Int(event.revision)] = [event.firstDecision] + event.furtherFirstDecisions }
+      if event.hasFirstDecision {
+        entries[name]?.firstDecisions[Int(event.revision)] =
+          [event.firstDecision] + event.furtherFirstDecisions
+      }
       entries[name]?.activated = Int(event.revision)
     } else if let event = try ProjectionDropped(record), let name = ProjectionName(event.projection) {
       if proposal?.projections.contains(name.text) == true {

@@ -267,7 +267,8 @@ public struct DeclarationPlan: Sendable {
     else { return }
     let remedy = Partitioning.counts.contains(count) ? ", or write `-- @partitions \(count) by COLUMN`" : ""
     throw DeclaredProjectionError(
-      "\(topic) has \(count.counted("partition")), but the file needs \(wanted)", hint: "choose a new topic\(remedy)")
+      "\(topic) has \(count.counted("partition")), but the file needs \(wanted)",
+      hint: "choose a new topic\(remedy)")
   }
 
   private mutating func checkGuard(_ context: DeclaredContext) throws {

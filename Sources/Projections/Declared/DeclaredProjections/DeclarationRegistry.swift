@@ -45,6 +45,18 @@ public final class DeclarationRegistry: TableRegistry {
       (self?.projections ?? []).map { ([$0.name.text], Double($0.state.withLock { $0.sizeBytes })) }
     }
     registry.gauge(
+      "varve_projection_owned_partitions",
+      help: "Partitions of a declared projection that the node owns, if gateways divide the projections.",
+      labels: ["projection"]
+    ) { [weak self] in
+      (settings.ownership == nil ? [] : self?.projections ?? []).map { projection in
+        (
+          [projection.name.text],
+          Double((0..<(projection.live?.commit.divisions ?? 1)).count(where: projection.owns))
+        )
+      }
+    }
+    registry.gauge(
       "varve_projection_overdue_rows",
       help: "Rows of a timer or a call that have been due for more than 10 seconds.",
       labels: ["projection", "type"]

@@ -148,7 +148,9 @@ public final class DeclaredProjection: Sendable {
 
   func close(isDropped: Bool = false) async {
     reconsider { $0.lifeCycle.close() }
-    for side in [\State.dueWork, \.spreading, \.observing, \.maintenance, \.snapshots, \.candidate, \.live] { await endTask(side) }
+    for side in [\State.dueWork, \.spreading, \.observing, \.maintenance, \.snapshots, \.candidate, \.live] {
+      await endTask(side)
+    }
     if isDropped, let live {
       do {
         try await ProjectionMaintenance(projection: self).sendDeadLetters(

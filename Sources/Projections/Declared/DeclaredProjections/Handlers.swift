@@ -188,7 +188,8 @@ final class HandlerDecoder {
             output.faults[output.events.count] = .init(
               kind: "partition",
               cause: index == nil
-                ? "the event has no key" : "the key belongs to another partition; produce with the partitioner murmur2")
+                ? "the event has no key"
+                : "the key belongs to another partition; produce with the partitioner murmur2")
           }
         }
         if isGuarded {

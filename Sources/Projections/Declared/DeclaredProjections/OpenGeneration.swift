@@ -91,7 +91,9 @@ final class OpenGeneration: Sendable {
   /// - Parameters:
   ///   - tags: the rows that were written since the last commit; nil if they are not known.
   ///   - hasOtherWriters: true if other tasks record commits too, so that some of the positions may be outdated.
-  func recordCommit(_ state: TablesState, writing tags: Set<RowTag>? = nil, hasOtherWriters: Bool = false) throws {
+  func recordCommit(_ state: TablesState, writing tags: Set<RowTag>? = nil, hasOtherWriters: Bool = false)
+    throws
+  {
     let before = commit
     if state.revision.number < before.state.revision.number {
       throw DatabaseError.lostCommits(of: generation.projection)
@@ -106,7 +108,9 @@ final class OpenGeneration: Sendable {
     last.withLock { last in
       // A task that has read the state before a revision must not bring the former revision back.
       if merges && last.commit.state.revision.number != state.revision.number { return }
-      last = (Commit(merges ? state.merging(last.commit.state) : state, declaration, tagger, generation), false)
+      last = (
+        Commit(merges ? state.merging(last.commit.state) : state, declaration, tagger, generation), false
+      )
     }
     if isRevised { watches.notify(of: nil) }
     onCommit()

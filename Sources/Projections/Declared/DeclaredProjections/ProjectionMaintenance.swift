@@ -102,7 +102,9 @@ struct ProjectionMaintenance: Sendable {
           try await shareError()
           try await sendDeadLetters(of: live, holdsLog: holdsLog, commitsAlways: isDue)
           if hasMoved {
-            let size = try await live.store.inspect { tables throws(DatabaseError) in try await tables.size() }
+            let size = try await live.store.inspect { tables throws(DatabaseError) in
+              try await tables.size()
+            }
             projection.state.withLock { $0.sizeBytes = size }
           }
         } catch  where live !== projection.live {

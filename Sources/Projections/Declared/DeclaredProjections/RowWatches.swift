@@ -145,8 +145,12 @@ struct SharedTags {
   init(of declaration: Declaration) { isPartitioned = declaration.partitioning != nil }
 
   /// The prefixes of the chains that have moved, each with the words for its ends.
-  private func chains(from old: Positions, to new: Positions) -> [(prefix: String, start: String, end: String)] {
-    guard isPartitioned else { return old == new ? [] : [("written.", Self.word(for: old), Self.word(for: new))] }
+  private func chains(from old: Positions, to new: Positions) -> [(
+    prefix: String, start: String, end: String
+  )] {
+    guard isPartitioned else {
+      return old == new ? [] : [("written.", Self.word(for: old), Self.word(for: new))]
+    }
     return new.filter { $0.value > old[$0.key, default: 0] }.map { id, end in
       ("written\(id.index).", Self.word(for: [id: old[id, default: 0]]), Self.word(for: [id: end]))
     }

@@ -106,7 +106,8 @@ final class TablesApplier {
     if let failure = state.failure, claim?.includes(failure.partition) == false { self.state.failure = nil }
     // Another applier may have written rows that the comparison has not seen.
     if claim != nil { generation?.changedKeys.withLock { if $0 != nil { $0 = .unknown } } }
-    try generation?.recordCommit(state, hasOtherWriters: claim?.isWhole == false || generation?.isObserved == true)
+    try generation?.recordCommit(
+      state, hasOtherWriters: claim?.isWhole == false || generation?.isObserved == true)
     let declaration = try generation?.declaration ?? state.revision.parse()
     self.declaration = declaration
     publishers = try declaration.schema.relations.compactMap { relation in
@@ -324,7 +325,8 @@ final class TablesApplier {
   /// An event that a guard has accepted must not be left out without a trace.
   private func rejectUnknownAcceptedEvents(in decoded: inout DecodedEvents) {
     for (index, event) in decoded.events.enumerated()
-    where event.isUnknown && state.revision.isAccepted(event.offset, of: decoded.partitions[event.partition]) {
+    where event.isUnknown && state.revision.isAccepted(event.offset, of: decoded.partitions[event.partition])
+    {
       decoded.faults[index] = .init(kind: "unknown", cause: "no handler takes this type")
     }
   }
@@ -415,7 +417,8 @@ final class TablesApplier {
       if decoded.faults[index] != nil { rejected += 1 }
       let partition = decoded.partitions[decoded.events[index].partition]
       if state.revision.isAccepted(offset, of: partition) {
-        guard let fault = decoded.faults[index], offset >= decidedFrom?.dropFirst(partition.index).first ?? .max
+        guard let fault = decoded.faults[index],
+          offset >= decidedFrom?.dropFirst(partition.index).first ?? .max
         else { continue }
         cause = "\(fault.explanation), but the guard has accepted the event"
       } else if let fault = decoded.faults[index] {

@@ -169,7 +169,8 @@ extension Translator {
       let fixed = given.filter { index in constants.allSatisfy { $0[index] != nil } }
       return Set(constants.map { row in fixed.map { row[$0] } }).count == constants.count
     }
-    return Rows(sql: "VALUES \(rows)", isUnique: isUnique, isOrdered: true,
+    return Rows(
+      sql: "VALUES \(rows)", isUnique: isUnique, isOrdered: true,
       parameters: columns.indices.map { index in
         parameters.allSatisfy { $0[index] == parameters[0][index] } ? parameters[0][index] : nil
       })

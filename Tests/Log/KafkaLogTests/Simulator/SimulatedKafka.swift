@@ -45,6 +45,13 @@ final class SimulatedKafka {
     return producePlain(record, to: index, transaction: running[id, default: 0])
   }
 
+  /// Writes a record in a transaction that is aborted.
+  func produceAborted(to index: Int, epoch: Int, id: Int) throws(Fenced) -> Int64 {
+    let offset = try produce(Record(key: nil, value: nil), to: index, epoch: epoch, id: id)
+    if let transaction = running.removeValue(forKey: id) { aborted.insert(transaction) }
+    return offset
+  }
+
   func producePlain(_ record: Record, to index: Int, transaction: Int = 0) -> Int64 {
     let offset = partitions[index].end
     partitions[index].entries.append(

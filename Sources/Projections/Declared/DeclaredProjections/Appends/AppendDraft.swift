@@ -102,7 +102,9 @@ struct AppendDraft {
   /// Reads the receipts and the versions that the requests need, which takes at most two round trips for a whole round.
   ///
   /// - Parameter tables: they have all earlier rounds.
-  mutating func prepare(for requests: [PendingAppend], reading tables: TableReader) async throws(DatabaseError) {
+  mutating func prepare(for requests: [PendingAppend], reading tables: TableReader)
+    async throws(DatabaseError)
+  {
     let ids = Set(requests.compactMap(\.receipt).map { ByteBuffer($0.id) })
     storedReceipts = try await EngineTables.storedReplies(to: ids, tables)
     guard input.isGuarded else { return }

@@ -169,7 +169,9 @@ final class Appender: @unchecked Sendable {
         // Without an append, nothing else would show that no other node has become the owner.
         try await log.passBarrier()
         let next = try log.partition(draft.partition).nextOffset
-        if let expected, expected != next { throw .conflict(draft.partition, expectedNext: expected, next: next) }
+        if let expected, expected != next {
+          throw .conflict(draft.partition, expectedNext: expected, next: next)
+        }
         return draft.outcomes(from: .zero)
       }
       var options = AppendOptions(expectedNext: expected)

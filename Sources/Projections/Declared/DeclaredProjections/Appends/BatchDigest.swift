@@ -48,8 +48,10 @@ extension DecodedEvents {
       else { return nil }
       let first = last + 1 - digest.count
       let offsets = events[first].offset..<events[last].offset + 1
-      guard offsets.count == digest.count, revision.isAccepted(events[last].offset, of: partitions[events[last].partition]),
-        partitions[events[first].partition] == partitions[events[last].partition] else {
+      guard offsets.count == digest.count,
+        revision.isAccepted(events[last].offset, of: partitions[events[last].partition]),
+        partitions[events[first].partition] == partitions[events[last].partition]
+      else {
         return nil
       }
       let own = BatchDigest(rowHashes[first...last].reduce(0, &+), of: offsets, in: revision)

@@ -12,7 +12,9 @@ extension DeclaredProjection {
   /// its successor.
   func decides(by revision: Revision) -> Bool {
     if revision.guardedFrom == nil { return context.log.acceptsAppends }
-    guard ownsAnyPartition, context.knowsAllDeclarations, let entry = context.history.withLock({ $0.entries[name] }) else {
+    guard ownsAnyPartition, context.knowsAllDeclarations,
+      let entry = context.history.withLock({ $0.entries[name] })
+    else {
       return false
     }
     // A guard must not decide on rows from erased events. A guard of the erased topic is swapped in the same step as the erasure.
@@ -37,7 +39,8 @@ extension Revision {
   func acceptedEnd(in log: EventLog) throws -> Positions {
     guard let guardedFrom else { return [:] }
     let accepted = zip(try partitions(in: log), guardedFrom).filter { $0.nextOffset.value > $1 }
-    return Positions(accepted.map { partition, _ in (partition.id, partition.nextOffset.value) }, uniquingKeysWith: max)
+    return Positions(
+      accepted.map { partition, _ in (partition.id, partition.nextOffset.value) }, uniquingKeysWith: max)
   }
 }
 
@@ -58,7 +61,8 @@ extension DeclarationRegistry {
   /// The partition whose owner decides a request; nil if the leader takes the request.
   public func guardedPartition(of request: AppendRequest) -> Int? {
     guard context.settings.ownership != nil, let key = request.events.first?.key,
-      let topic = try? context.log.topic(TopicName(request.topic)), topic.settings.guardedBy == request.projection
+      let topic = try? context.log.topic(TopicName(request.topic)),
+      topic.settings.guardedBy == request.projection
     else { return nil }
     return KeyPartitioning.index(of: key, partitions: topic.partitions.count)
   }
@@ -96,7 +100,8 @@ extension DeclaredProjection {
       guard owns(partition.index) else { return nil }
     } else {
       // Only the leader appends to such a topic, and it needs the receipts of all earlier appends.
-      guard context.log.acceptsAppends, (try? await ProjectionSpreader(projection: self).takeBack()) != nil else {
+      guard context.log.acceptsAppends, (try? await ProjectionSpreader(projection: self).takeBack()) != nil
+      else {
         return nil
       }
     }

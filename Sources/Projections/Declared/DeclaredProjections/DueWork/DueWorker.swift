@@ -244,7 +244,8 @@ final class DueWorker: @unchecked Sendable {
   }
 
   /// Throws a final refusal. It tries until the outcome is known or this node no longer owns the row, so that a response is not lost.
-  private func append(_ event: AppendRequest.Event, of row: DueWork.Row, to revision: Revision) async throws -> DueSchedule.Outcome
+  private func append(_ event: AppendRequest.Event, of row: DueWork.Row, to revision: Revision) async throws
+    -> DueSchedule.Outcome
   {
     var request = AppendRequest([event], to: revision.topics[0].text, of: projection.name.text)
     // The guard recognizes the repeated event of a timer by its row. The key of a client has a line break.

@@ -67,7 +67,8 @@ struct Candidate: Sendable {
 
   /// Applies the partitions of a partitioned projection over several connections, so that PostgreSQL works on them at the same time.
   private func buildInParallel(_ tables: OpenGeneration) async throws {
-    guard tables.store.isPostgres, revision.externalTopics.isEmpty, let count = tables.declaration.partitioning?.count
+    guard tables.store.isPostgres, revision.externalTopics.isEmpty,
+      let count = tables.declaration.partitioning?.count
     else { return }
     let goal = try await tables.state.reachableEnds(in: context.log)
     guard tables.state.positions.distance(to: goal) >= Self.parallelEventsMinimum else { return }
@@ -82,7 +83,9 @@ struct Candidate: Sendable {
     try await tables.reloadState()
   }
 
-  private func build(_ indexes: Set<Int>, of count: Int, in tables: OpenGeneration, to goal: Positions) async throws {
+  private func build(_ indexes: Set<Int>, of count: Int, in tables: OpenGeneration, to goal: Positions)
+    async throws
+  {
     let store = tables.store.withOwnWriter()
     try await withCleanup {
       let claim = try await store.loop.run { try await Claim(indexes, of: count, in: store) }
@@ -229,7 +232,8 @@ struct Candidate: Sendable {
   func finish(comparing: Bool) async throws -> Outcome {
     // The last round may have had an unknown outcome.
     if !isActive {
-      try await Partition.takeOver(projection.entry.active?.guardedPartitions(in: context.log) ?? [], isForced: false)
+      try await Partition.takeOver(
+        projection.entry.active?.guardedPartitions(in: context.log) ?? [], isForced: false)
     }
     let accepted = isActive ? [:] : try revision.acceptedEnd(in: context.log)
     let shown = projection.live?.state.positions ?? [:]

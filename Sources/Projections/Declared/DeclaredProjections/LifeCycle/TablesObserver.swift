@@ -88,7 +88,8 @@ struct TablesObserver: Sendable {
     watch.add(projection.demand)
     let isAwaited = projection.state.withLock { $0.waitingReaders > 0 } || live?.watches.isEmpty == false
     if isAwaited { watch.add(try live?.state.revision.partitions(in: context.log) ?? []) }
-    let isBehind = try live.map { try !$0.state.positions.reaches($0.state.revision.ends(in: context.log)) } == true
+    let isBehind =
+      try live.map { try !$0.state.positions.reaches($0.state.revision.ends(in: context.log)) } == true
     let hasMoved = isBehind ? try await live?.observePositions() == true : false
     if hasMoved || !isAwaited { backoff.reset() }
     projection.noteProgress()
@@ -146,7 +147,6 @@ struct TablesObserver: Sendable {
       projection.update { $0.leaderFailure = failure }
     }
   }
-
 }
 
 extension TablesState {

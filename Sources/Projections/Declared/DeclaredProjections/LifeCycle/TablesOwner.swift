@@ -119,7 +119,9 @@ extension Partition {
   static func takeOver(_ partitions: [Partition], isForced: Bool = true) async throws {
     try await withThrowingTaskGroup(of: Void.self) { group in
       for partition in partitions where partition.isWrittenByAllNodes {
-        group.addTask { try await partition.appendingAsOwner { try await partition.takeOver(isForced: isForced) } }
+        group.addTask {
+          try await partition.appendingAsOwner { try await partition.takeOver(isForced: isForced) }
+        }
       }
       try await group.waitForAll()
     }
@@ -135,7 +137,9 @@ extension OpenGeneration.Commit {
 
   /// The partitions to which only the owner appends: those of the guarded topic, and the change topics that exist.
   func writtenPartitions(in log: EventLog) throws -> [Partition] {
-    let changes = try declaration.schema.changes.keys.map { try ChangeTopic.name(of: $0, in: declaration.name) }
+    let changes = try declaration.schema.changes.keys.map {
+      try ChangeTopic.name(of: $0, in: declaration.name)
+    }
     return try state.revision.guardedPartitions(in: log)
       + changes.filter(log.hasTopic).flatMap { try log.topic($0).partitions }
   }
