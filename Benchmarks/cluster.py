@@ -24,6 +24,7 @@ import cluster_files
 import cluster_followers
 import cluster_growth
 import cluster_kafka
+import cluster_owners
 import files
 from System.cluster.history import TOPIC, LogClient
 from System.harness import Node, Process, free_port, run, wait
@@ -153,7 +154,7 @@ def main():
     parser.add_argument("--faults", type=int, default=20, help="the number of each kind")
     parser.add_argument("--turns", type=int, default=3)
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="a folder on the disk to measure")
-    parts = ["log", "kafka", "growth", "start", "followers", "files", "peers", "memory"]
+    parts = ["log", "kafka", "owners", "growth", "start", "followers", "files", "peers", "memory"]
     parser.add_argument("--only", choices=parts, help="the files need root and FUSE")
     parser.add_argument("--chunks", type=int, default=1_000_000, help="for the memory; each takes a block and an inode")
     parser.add_argument("--rate", type=int, default=600, help="for the growth: requests a second")
@@ -169,12 +170,10 @@ def main():
         if options.only in (None, part):
             with tempfile.TemporaryDirectory(dir=options.dir) as folder:
                 measure(folder, options)
-    if options.only in (None, "followers"):
-        with tempfile.TemporaryDirectory(dir=options.dir) as folder:
-            cluster_followers.measure(folder, options.turns)
-    if options.only in (None, "files"):
-        with tempfile.TemporaryDirectory(dir=options.dir) as folder:
-            cluster_files.measure(folder, options.turns)
+    for part, module in (("owners", cluster_owners), ("followers", cluster_followers), ("files", cluster_files)):
+        if options.only in (None, part):
+            with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+                module.measure(folder, options.turns)
     if options.only in (None, "peers"):
         rows = ["untar", "write", "read", "poke", "counts"]
         files.main(
