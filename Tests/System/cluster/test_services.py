@@ -118,12 +118,15 @@ def test_a_leader_whose_tables_lack_space_hands_over_once_another_node_has_some(
 
 @pytest.mark.any_engine
 def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
+    # The lock on the name of the schema is not a fence.
+    fences = "locktype = 'advisory' AND objsubid = 2 AND classid NOT IN (SELECT hashtext(nspname)::oid FROM pg_namespace)"
+
     def status_with(token, node):
         return send(node.admin_port, "GET", f"{PREFIX}/projections", headers={"Authorization": f"Bearer {token}"}).status
 
     def connections(condition="true"):
         """The server's processes that work for a leader."""
-        query = "SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND objsubid = 2"
+        query = f"SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE {fences}"
         return set(postgres.query(f"{query} AND {condition}").split())
 
     with Postgres(folder / "postgres") as postgres:
@@ -170,8 +173,6 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
                 assert "/before" in listed and "/after" in listed and "/lost" not in listed
                 assert "cluster." in succeed(node, "replay", "--verify", "--all").stdout
                 assert not (node.data / "projections").exists()
-            # The lock on the name of the schema is not a fence.
-            fences = "locktype = 'advisory' AND objsubid = 2 AND classid NOT IN (SELECT hashtext(nspname)::oid FROM pg_namespace)"
             assert postgres.query(f"SELECT count(DISTINCT objid) FROM pg_locks WHERE {fences}") == "1"
 
             postgres.stop()
