@@ -138,7 +138,7 @@ def test_a_wrong_configuration_is_refused(varve):
     varve.enter("log topic create cluster")
     for settings, expected in [
         ({"store": "postgres"}, "read models in PostgreSQL need a connection string"),
-        ({"store": "postgres", "postgres.connection": "host='hush"}, "the key projections.postgres.connection"),
+        ({"store": "postgres", "postgres.connection": "host='hush"}, "strings in projections.postgres"),
         ({"store": "mysql"}, "one of sqlite, postgres"),
         ({"postgres.schema": "pg_mine"}, "not pg_ at the beginning"),
         ({"postgres.schema": "abcdefghijklmno"}, "1 to 14"),

@@ -538,6 +538,8 @@ def test_no_change_is_skipped_after_canal_is_restored_from_an_older_copy(folder,
 
     node.start_streaming().stop()
     shutil.copytree(topic, backup)
+    # Newer moments would show that the partition has been put back.
+    moments = shutil.copytree(node.data / "log/varve.moments-0", node.folder / "moments")
     # The events of a snapshot are not captured again, so that new changes get their offsets.
     node.run("canal", "snapshot", "--yes")
     node.start_streaming()
@@ -545,6 +547,8 @@ def test_no_change_is_skipped_after_canal_is_restored_from_an_older_copy(folder,
     node.stop()
     shutil.rmtree(topic)
     backup.rename(topic)
+    shutil.rmtree(node.data / "log/varve.moments-0")
+    moments.rename(node.data / "log/varve.moments-0")
     node.run("replay", "--projection", "canal", "--accept-loss", *node.arguments())
     node.start_streaming()
     notify(2)

@@ -454,6 +454,8 @@ def test_debezium_topics_miss_no_change_after_canal_is_restored_from_an_older_co
     shop.catch_up()
     node.stop()
     shutil.copytree(topic, backup)
+    # Newer moments would show that the partition has been put back.
+    moments = shutil.copytree(node.data / "log/varve.moments-0", node.folder / "moments")
     node.start_streaming()
     shop.catch_up()
     # The events of a snapshot are not captured again, so that new changes get their offsets.
@@ -464,6 +466,8 @@ def test_debezium_topics_miss_no_change_after_canal_is_restored_from_an_older_co
     node.stop()
     shutil.rmtree(topic)
     backup.rename(topic)
+    shutil.rmtree(node.data / "log/varve.moments-0")
+    moments.rename(node.data / "log/varve.moments-0")
     assert "`varve canal snapshot`" in shop.command("replay", "--projection", "canal", "--accept-loss").stderr
     node.start_streaming()
     shop.catch_up()

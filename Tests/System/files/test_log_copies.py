@@ -803,8 +803,11 @@ def test_recover_does_not_blame_the_markers_of_swapped_disks(folder):
 
 def test_writes_on_disks_that_the_node_has_forgotten_return_with_these_disks(folder, mount):
     with FilesNode.with_disks(folder, 1, SETTINGS | NO_CHECKPOINTS) as node:
-        node.files("list")
+        node.start().wait_until("the first moment", (node.data / "log/varve.moments-0").exists)
+        node.stop()
         shutil.copytree(node.data / "log/cluster-0", folder / "backup")
+        # Newer moments would show that the partition has been put back.
+        shutil.copytree(node.data / "log/varve.moments-0", folder / "moments")
         added = {name: {"path": name, "min_free": 0} for name in ("d1", "d2")}
         for name in added:
             node.files("disk", "add", name, name, "--min-free=0")
@@ -812,8 +815,9 @@ def test_writes_on_disks_that_the_node_has_forgotten_return_with_these_disks(fol
         content = randbytes(STRIPE)
         write(mount / "file", content)
         node.kill()
-        lose(folder, "data/log/cluster-0", "data/projections/cluster")
+        lose(folder, "data/log/cluster-0", "data/log/varve.moments-0", "data/projections/cluster")
         os.rename(folder / "backup", node.data / "log/cluster-0")
+        os.rename(folder / "moments", node.data / "log/varve.moments-0")
         lose(folder, *folder.glob("d?/log-copy"))
         node.start().stop()
         node.settings["files.disks"] |= added
