@@ -6,6 +6,7 @@ Needs root, or write access to /dev/fuse. JuiceFS has no official package: mount
 
 import argparse
 import contextlib
+import functools
 import mmap
 import os
 import pathlib
@@ -34,6 +35,8 @@ STAT_FILES = 1000
 DIRECTORY_FILES = 1000
 # No further turn begins after these.
 ROW_SECONDS = 20
+# The fields of the counts in files_counts.c.
+DELAY, SYNCS, ROUNDS, COPIED = range(4)
 
 ROWS = {
     "write": "a file of 1 GiB, with fsync; ext4 writes 1.5 GiB, which is what 4+2 writes",
@@ -42,21 +45,36 @@ ROWS = {
     "space": "the blocks and inodes that 100,000 files of 6 KiB take; only when it is named",
     "untar": "unpacking the project's Sources and docs, `git add` of them, and `ls -lR`",
     "poke": "writes of 4 KiB with fsync at random places of the file, and the bytes that are stored for them",
+    "photos": "files of 3 MB on disks whose syncs take 15 ms, and the syncs for each of six disks; only for Varve",
     "peek": "reads of 4 KiB at random places of the file, with O_DIRECT",
     "stat": "stat of 1,000 files again and again",
     "memory": f"resident memory of the server's processes with {WRITERS} writers",
     "million": "listing 1,000,000 empty files, and a snapshot of them; only when it is named",
-    "repair": "rebuilding a disk with a chunk of each of 100,000 small files; only for Varve, and when it is named",
+    "repair": "rebuilding a disk with a chunk of each of 100,000 tiny files, and the bytes read for that; only when it is named",
     "counts": "the commits and syncs of untar, the rounds of syncs of poke, and the copies of read; only for Varve",
     "growth": "memory and start with 2,000,000 files, against 200,000; only for a single node, and when it is named",
 }
 NAMED_ROWS = ("space", "million", "repair", "growth")
 
 # The lines of which Varve's figure is printed as a multiple of each peer's.
-RATIOS = ["write", "read", "read CPU", "create", "list", "delete", "untar", "untar CPU", "poke", "peek", "stat"]
-OURS = ("varve", "cluster")
+RATIOS = [
+    "write",
+    "read",
+    "read CPU",
+    "create",
+    "list",
+    "delete",
+    "untar",
+    "untar CPU",
+    "git add",
+    "ls -lR",
+    "poke",
+    "peek",
+    "stat",
+]
+OURS = ("varve", "cluster", "write-behind")
 # Installing these starts services, so they are measured only where an operator has done so.
-PROGRAMS = {"moosefs": "mfsmaster", "gluster": "glusterd"}
+PROGRAMS = {"moosefs": "mfsmaster", "moosefs-sync": "mfsmaster", "gluster": "glusterd"}
 
 
 def fail(text):
@@ -101,6 +119,10 @@ class Mount:
 
     def resident_bytes(self):
         return sum(int(fields[21]) for fields in self.family().values()) * mmap.PAGESIZE
+
+    def read_bytes(self):
+        """The bytes that its processes have read, also from the page cache."""
+        return sum(int(pathlib.Path(f"/proc/{process}/io").read_text().split()[1]) for process in self.family())
 
     def cpu_seconds(self):
         """The CPU time of its processes, and of the commands that the benchmark has run."""
@@ -224,13 +246,15 @@ def start_varve(options, folder):
     return mount
 
 
-def start_cluster(options, folder):
+def start_cluster(options, folder, name="cluster", mount_options="hard"):
     """Three nodes with two disks each, and `varve mount` with the leader as its first address."""
     settings = {"files.stripe": "1MiB", "files.checkpoint_interval": "5s", "files.scrub.quick_interval": "1h"}
     cluster = FilesCluster(folder, settings=settings).start()
     cluster.wait_for_disks()
-    client = cluster.mount("mount", [cluster.leader(), *cluster.followers()])
-    mount = Mount("cluster", client.path, [node.data / "disks" for node in cluster.nodes], 20_000)
+    client = cluster.mount("mount", [cluster.leader(), *cluster.followers()], options=mount_options)
+    mount = Mount(
+        name, client.path, [node.data / part for node in cluster.nodes for part in ("disks", "log", "projections")], 20_000
+    )
     mount.processes, mount.cluster, mount.stop_signal = (
         [*(node.process for node in cluster.nodes), client],
         cluster,
@@ -252,9 +276,11 @@ PEERS = {
     "passthrough": start_passthrough,
     "weed": start_weed,
     "moosefs": start_isolated,
+    "moosefs-sync": start_isolated,
     "gluster": start_isolated,
     "varve": start_varve,
     "cluster": start_cluster,
+    "write-behind": functools.partial(start_cluster, name="write-behind", mount_options="hard,write_behind"),
 }
 
 
@@ -423,15 +449,18 @@ class Bench:
 
     def repair(self, mount):
         os.mkdir(f"{mount.directory}/repair")
-        self.load(mount, "create", "repair", self.options.files, 6144)
+        self.load(mount, "create", "repair", self.options.files, 400)
         self.sync()
         disk = mount.backing[0]
         disk.rename(disk.with_name("lost"))
-        return self.varve_files(mount, "disk", "add", disk.name, disk) + self.varve_files(mount, "repair")
+        stored = sum(path.stat().st_size for root in mount.backing[:DISKS] for path in root.glob("packs/*")) * DISKS / (DISKS - 1)
+        before = mount.read_bytes()
+        seconds = self.varve_files(mount, "disk", "add", disk.name, disk) + self.varve_files(mount, "repair")
+        return self.options.files / seconds, (mount.read_bytes() - before) / stored
 
     def measure_repair(self):
-        speeds = {mount.name: self.options.files / self.repair(mount) if mount.name == "varve" else None for mount in self.mounts}
-        self.show("repair", "chunks/s", speeds)
+        figures = {mount.name: self.repair(mount) for mount in self.mounts if mount.name == "varve"}
+        self.show_all([("repair", "chunks/s"), ("  read", "of the stored")], figures)
 
     def measure_read(self):
         self.prepare_files()
@@ -527,38 +556,52 @@ class Bench:
             figures[mount.name] = largest and max(0, largest - before), count / seconds, first * 1000, snapshot
         self.show_all([("million", "MiB more"), ("  speed", "names/s"), ("  first name", "ms"), ("  snapshot", "ms")], figures)
 
-    def count(self, name):
-        """Counting takes time, so it has processes of its own."""
-        folder = pathlib.Path(self.scratch, f"counted-{name}")
-        folder.mkdir()
+    @contextlib.contextmanager
+    def counting(self, name):
+        """Yields a mount and the counts of files_counts.c. Counting takes time, so it has processes of its own."""
+        folder = pathlib.Path(tempfile.mkdtemp(prefix="counted-", dir=self.scratch))
         subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", folder / "counts.so", HERE / "files_counts.c"], check=True)
         with open(folder / "counts", "w+b") as file:
             file.truncate(mmap.PAGESIZE)
             counts = memoryview(mmap.mmap(file.fileno(), 0)).cast("l")
-        delay, syncs, rounds, copied = range(4)
         with unittest.mock.patch.dict(os.environ, LD_PRELOAD=f"{folder}/counts.so", COUNTS=f"{folder}/counts"):
             mount = PEERS[name](self.options, folder)
+        try:
+            yield mount, counts
+        finally:
+            mount.stop()
 
+    def photos(self, name):
+        with self.counting(name) as (mount, counts):
+            content, count = os.urandom(3_000_000), 50
+            counts[DELAY], counts[SYNCS], began = 15_000, 0, time.monotonic()
+            for number in range(count):
+                pathlib.Path(mount.directory, str(number)).write_bytes(content)
+            return count / (time.monotonic() - began), counts[SYNCS] / count / DISKS
+
+    def measure_photos(self):
+        figures = {name: self.photos(name) for name in OURS if name in self.options.peers}
+        self.show_all([("photos", "files/s"), ("  syncs", "a file and disk")], figures)
+
+    def count(self, name):
         def commits():
             metrics = mount.cluster.leader().metrics() if mount.cluster else {}
             return sum(value for metric, value in metrics.items() if metric.startswith(COMMITS))
 
-        try:
-            before, counts[syncs] = commits(), 0
+        with self.counting(name) as (mount, counts):
+            before, counts[SYNCS] = commits(), 0
             subprocess.run(["tar", "-xf", self.archive, "-C", mount.directory], check=True)
             subprocess.run(["sync", mount.directory], check=True)
-            synced, committed = counts[syncs], commits() - before
+            synced, committed = counts[SYNCS], commits() - before
             files = sum(len(names) for _, _, names in os.walk(mount.directory))
             self.load(mount, "write", "file", self.options.size)
             drop_caches(1)
-            counts[copied] = 0
+            counts[COPIED] = 0
             self.load(mount, "read", "file")
-            copies, writes = counts[copied] / self.options.size, 100
-            counts[delay], counts[rounds] = 10_000, 0
+            copies, writes = counts[COPIED] / self.options.size, 100
+            counts[DELAY], counts[ROUNDS] = 10_000, 0
             self.load(mount, "poke", "file", writes)
-            return committed / files or None, synced / files, counts[rounds] / writes, copies
-        finally:
-            mount.stop()
+            return committed / files or None, synced / files, counts[ROUNDS] / writes, copies
 
     def measure_counts(self):
         lines = [
@@ -619,7 +662,7 @@ def main(arguments=None):
     )
     parser.add_argument("rows", nargs="*", help="the rows to measure; most of them when there are none")
     parser.add_argument(
-        "--peers", help=f"what to measure: {','.join(PEERS)}", default=",".join(name for name in PEERS if name != "cluster")
+        "--peers", help=f"what to measure: {','.join(PEERS)}", default="ext4,passthrough,weed,moosefs,gluster,varve"
     )
     parser.add_argument("--mount", action="append", default=[], metavar="NAME=DIRECTORY", help="measure a mounted directory, too")
     parser.add_argument("--dir", default=str(HERE), help="a folder on the disk to measure; needs 10 GiB")

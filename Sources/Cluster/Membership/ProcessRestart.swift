@@ -67,6 +67,14 @@ package final class ProcessRestart: Sendable {
     if successor != nil { restart() }
   }
 
+  /// Ends a stop that hangs. The process restarts if the stop was for a transfer, and otherwise it fails.
+  package func abandonStop() -> Never {
+    finishTransfer()
+    _ = context.logs.flush(within: .seconds(1))
+    Self.endConnections()
+    _exit(ExitCode.temporary.rawValue)
+  }
+
   /// Ends the process if its data directory is gone. An orderly stop would wait for commits, and delay the failover. Blocks.
   package func endIfDeleted() {
     // An error is ignored here, because the log reports a failing disk.

@@ -26,10 +26,14 @@ protocol ChunkDisk: Sendable {
   /// Reads a sample of the chunks, and counts the corrupt chunks.
   func sample() async throws(ChunkError) -> (chunks: Int, corrupt: Int)
 
-  /// Writes a chunk file, replacing an existing chunk with this name that belongs to the same file.
+  /// Writes a chunk, replacing an existing chunk with this name that belongs to the same file. The chunk is
+  /// durable after the next `sync`.
   func write(
     _ pieces: [ByteBuffer], as name: ChunkFileName, of fileID: UUID, _ patience: Patience
   ) async throws(ChunkError)
+  /// Makes all earlier writes durable. After any error but a stall, some of them may be lost.
+  func sync(_ patience: Patience) async throws(ChunkError)
+
   /// Appends chunks to a pack, replacing any chunks with the same names, and makes them durable.
   func pack(_ chunks: [SmallChunk]) async throws(ChunkError)
   /// Reads the data of a chunk, and verifies it against its header, which is returned without the description.
@@ -40,7 +44,7 @@ protocol ChunkDisk: Sendable {
   /// if the chunk cannot be read in part.
   func read(_ range: Range<Int>, of name: ChunkFileName, dataBytes: Int) async throws(ChunkError)
     -> ByteBuffer
-  /// Examines chunks one after the other. A thrown error applies to all of the chunks.
+  /// Examines chunks. A thrown error applies to all of the chunks.
   func examine(_ chunks: [ChunkProbe], _ depth: CheckDepth, _ patience: Patience) async throws(ChunkError)
     -> [Result<ExaminedChunk, ChunkError>]
   /// Drops chunks from the page cache, so that the next reads come from the device. Dirty pages stay in the
@@ -139,4 +143,23 @@ extension ChunkError {
   var isStall: Bool {
     if case .disk(.stalled) = self { true } else { false }
   }
+}
+
+/// Runs `work` for all inputs at the same time, so that no disk waits for another, and returns the results in their order.
+func concurrently<Input: Sendable, Output: Sendable>(
+  _ inputs: [Input], _ work: @escaping @Sendable (Input) async throws(ChunkError) -> Output
+) async -> [Result<Output, ChunkError>] {
+  let results = LockedValue([Result<Output, ChunkError>?](repeating: nil, count: inputs.count))
+  @Sendable func run(_ index: Int) async {
+    let result = await Result { () async throws(ChunkError) in try await work(inputs[index]) }
+    results.withLock { $0[index] = result }
+  }
+  if inputs.count == 1 {
+    await run(0)
+  } else {
+    await withDiscardingTaskGroup { group in
+      for index in inputs.indices { group.addTask { await run(index) } }
+    }
+  }
+  return results.withLock { $0.compactMap(\.self) }
 }

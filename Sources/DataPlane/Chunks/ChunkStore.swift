@@ -156,25 +156,6 @@ public final class ChunkStore: Sendable {
     if case .holder(let reason) = error { recordFailure(of: disk, reason: reason) }
   }
 
-  /// Runs `work` for all inputs at the same time, so that no disk waits for another, and returns the results in their order.
-  func concurrently<Input: Sendable, Output: Sendable>(
-    _ inputs: [Input], _ work: @escaping @Sendable (Input) async throws(ChunkError) -> Output
-  ) async -> [Result<Output, ChunkError>] {
-    let results = LockedValue([Result<Output, ChunkError>?](repeating: nil, count: inputs.count))
-    @Sendable func run(_ index: Int) async {
-      let result = await Result { () async throws(ChunkError) in try await work(inputs[index]) }
-      results.withLock { $0[index] = result }
-    }
-    if inputs.count == 1 {
-      await run(0)
-    } else {
-      await withDiscardingTaskGroup { group in
-        for index in inputs.indices { group.addTask { await run(index) } }
-      }
-    }
-    return results.withLock { $0.compactMap(\.self) }
-  }
-
   func report(_ change: DiskChange?) {
     guard let change else { return }
     let reason = change.reason ?? ""
@@ -223,7 +204,7 @@ extension ChunkStore {
     return disk
   }
 
-  /// Returns a disk for the work that only a single node does: deferred syncs, copies of the log, and folders with an index.
+  /// Returns a disk for the work that only a single node does: copies of the log, and folders with an index.
   func localDisk(_ number: DiskNumber) throws(ChunkError) -> LocalChunkDisk {
     guard let disk = try disk(number) as? LocalChunkDisk else {
       throw .invalid("disk \(number) is not local")
@@ -435,7 +416,7 @@ extension ChunkStore {
   ) async throws(ChunkError) -> UnsyncedStripe {
     let (stored, epoch) = try await writeAroundStalledDisks(content, of: stripe)
     return UnsyncedStripe(
-      stripe: stored, epoch: epoch, round: isInCluster ? nil : syncs.add(stored.disks.compactMap(\.self)))
+      stripe: stored, epoch: epoch, round: syncs.add(stored.disks.compactMap(\.self)))
   }
 
   /// Writes a stripe, and retries if a disk stalls. The first retry leaves out that disk. If too few disks
@@ -610,7 +591,8 @@ extension ChunkStore {
         }
         switch error {
         case .folderTaken, .fenced, .notRun(.cancelled): ownFailure = error
-        case _ where error.isOutOfResources && !isInCluster: ownFailure = error
+        // Another disk of this process would fail in the same way.
+        case _ where error.isOutOfResources && (try? localDisk(disk)) != nil: ownFailure = error
         default: if error.isStall { stall = error }
         }
         failedDisks.insert(disk)
@@ -660,7 +642,8 @@ extension ChunkStore {
           chunks: available, chunkBytes: fileBytes, on: disks, occupied: occupied, stripe: kept,
           attempt: attempt)
       }
-      let isPacked = fileBytes <= Pack.chunkBytesMaximum && FolderHash.isPrefix(stripe.folder)
+      let isPacked =
+        Pack.takes(chunkOf: fileBytes, inStripe: stripe.index) && FolderHash.isPrefix(stripe.folder)
       for disk in placement { state.monitor.used(fileBytes, on: disk, isPacked: isPacked) }
       return placement
     }
@@ -970,7 +953,7 @@ public struct UnsyncedStripe: Sendable {
   public let stripe: StoredStripe
   /// The `SyncRounds.epoch` in which the write began.
   let epoch: Int
-  /// The first round after the write; nil in a cluster, whose holders sync each chunk.
+  /// The first round after the write; nil for a deferred stripe.
   let round: SyncRounds.Round?
   /// The serialized `JournaledStripe` of a deferred stripe, which must be durable no later than anything that names the stripe.
   public var journaled: ByteBuffer?
@@ -1095,7 +1078,6 @@ extension ChunkStore {
   /// Syncs the chunks that a repair, a move or a new encoding has written since an epoch, and throws if one
   /// of their disks fails or stalls. The content is then still in the chunks that they were made from.
   func sync(rewritten chunks: [Int], of stripe: StoredStripe, since epoch: Int) async throws(ChunkError) {
-    if isInCluster { return }
     let disks = chunks.compactMap { stripe.disks[$0] }
     let outcome = await finish(syncs.add(disks))
     var unsynced = outcome.losses(on: disks, since: epoch)
@@ -1116,12 +1098,12 @@ extension ChunkStore {
       return exchange(&state.pending, with: [:]).sorted { $0.key < $1.key }
     }
     let results = await concurrently(calls) { [self] call throws(ChunkError) in
-      try await localDisk(call.key).sync(call.value)
+      try await disk(call.key).sync(call.value)
     }
     var stalled: Set<DiskNumber> = []
     for case (let disk, .failure(let error)) in zip(calls.map(\.key), results) {
       if error.isStall { stalled.insert(disk) } else { syncs.recordLoss(on: disk, reason: "\(error)") }
-      if case .file(let cause) = error { recordFailure(of: disk, cause) }
+      recordFailure(of: disk, in: error)
       if case .disk(.remounted) = error { recordFailure(of: disk, reason: "\(error)") }
     }
     let outcome = syncs.state.withLock { state in
@@ -1357,8 +1339,10 @@ extension StoredStripe {
 
 extension ChunkStore {
   /// Returns the folder for a new file: the hash of its path, with a number appended if a disk or the caller
-  /// already uses that folder.
-  public func unusedFolder(for path: String, except used: Set<String>) async throws(ChunkError) -> String {
+  /// already uses that folder. Returns nil if other nodes have the disks, since an unreachable node might have
+  /// the folder.
+  public func unusedFolder(for path: String, except used: Set<String>) async throws(ChunkError) -> String? {
+    if localDisks.count < disks.count { return nil }
     let hash = FolderHash(ofPath: path)
     let writable = disks.filter(\.takesWrites).map(\.number)
     var collision = 0
@@ -1628,7 +1612,7 @@ extension ChunkStore {
     return results
   }
 
-  /// The amount of data that one call of a local disk examines, unless a single chunk has more.
+  /// The amount of data that one call of a disk examines, unless a single chunk has more.
   private static let examinedBytesMaximum = 1 << 20
 
   /// Examines the given chunks of each stripe, with few calls of each disk, and adds the results.
@@ -1658,8 +1642,7 @@ extension ChunkStore {
         calls[call].probes.append(
           ChunkProbe(name: stripe.fileName(ofChunk: chunk), dataBytes: stripe.shardBytes))
         calls[call].bytes += stripe.shardBytes
-        // Other nodes get a request for each chunk, all at the same time.
-        filling[disk] = isInCluster || calls[call].bytes >= Self.examinedBytesMaximum ? nil : call
+        filling[disk] = calls[call].bytes >= Self.examinedBytesMaximum ? nil : call
       }
     }
     let results = await concurrently(calls) { [self] call throws(ChunkError) in

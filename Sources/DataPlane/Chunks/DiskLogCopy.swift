@@ -127,7 +127,7 @@ public struct DiskLogCopy: Sendable {
     try await disk.run(write.position == 0 ? .sync : .change, bytes: write.bytes.count) {
       _ throws(FileError) in
       try directory.write(write, to: topic, segmentBytes: segmentBytes) { file throws(FileError) in
-        try disk.unsynced.add(file, at: file.path)
+        try disk.unsynced.add(file)
       }
     }
   }

@@ -20,6 +20,7 @@ final class LocalChunkDisk: ChunkDisk {
     /// The error of a failed sync that no caller has received yet. The kernel reports it only once, perhaps
     /// to a caller that has given up, so the next caller gets it.
     var syncFailure: ChunkError?
+    var incarnation = UInt64.random(in: 1 ... .max)
     var isProbing = false
     var hasCreatedChunk = false
     var transfers = DiskTransfers()
@@ -35,9 +36,6 @@ final class LocalChunkDisk: ChunkDisk {
   let minFreeBytes: UInt64
   let number: DiskNumber
   private let marker: DiskMarker
-  /// True in a cluster, where a write returns only when its chunk is durable. On a single node, durability
-  /// needs a `sync`.
-  private let isInCluster: Bool
   private let time: any TimeSource
   private let random: any RandomSource
   let log: Logger
@@ -45,20 +43,18 @@ final class LocalChunkDisk: ChunkDisk {
 
   /// - Parameter onStall: called with true when the disk stalls, and with false when it responds again.
   init(
-    _ disk: DiskConfiguration, of store: ChunkStoreConfiguration, isInCluster: Bool = false,
-    files: any FileSystem, time: any TimeSource,
+    _ disk: DiskConfiguration, of store: ChunkStoreConfiguration, files: any FileSystem, time: any TimeSource,
     random: any RandomSource, log: Logger, onStall: @escaping @Sendable (Bool) -> Void
   ) throws(ChunkError) {
     root = disk.path
     number = disk.number
     marker = DiskMarker(diskID: disk.id, nodeID: store.nodeID, clusterID: store.clusterID)
-    self.isInCluster = isInCluster
     self.files = files
     self.time = time
     self.random = random
     self.log = log
     packs = ChunkPacks(
-      onDisk: root, files: files, unsynced: isInCluster ? nil : unsynced, time: time, random: random, log: log
+      onDisk: root, files: files, unsynced: unsynced, time: time, random: random, log: log
     )
     packsChunks = store.packsChunks
     minFreeBytes = disk.minFreeBytes
@@ -76,6 +72,10 @@ final class LocalChunkDisk: ChunkDisk {
 
   /// The device of the disk's file system, or nil before the first check and after `close`.
   var device: UInt64? { state.withLock { $0.root?.device } }
+
+  /// A random number that changes whenever unsynced writes may have been lost. A sync covers only the writes
+  /// of its own incarnation.
+  var incarnation: UInt64 { state.withLock { $0.incarnation } }
 
   /// Runs calls of the file system on the queue, see `DiskQueue.run`.
   func run<Output: Sendable>(
@@ -189,7 +189,10 @@ final class LocalChunkDisk: ChunkDisk {
 
   /// Releases the disk until the next check, so that it can be unmounted.
   func close() {
-    _ = state.withLock { $0.root.take() }
+    _ = state.withLock { state in
+      state.incarnation = .random(in: 1 ... .max)
+      return state.root.take()
+    }
     unsynced.includeAll()
   }
 
@@ -203,9 +206,19 @@ final class LocalChunkDisk: ChunkDisk {
       progress.record()
       // The root may accept files although the top directories do not, as after a `chown` without -R.
       try storeProbeFile(in: root / FolderHash.directoryName(1))
-      if isInCluster { try files.open(root / DiskMarker.clusterFileName, [.write, .create]).close() }
     } catch {
       if !error.isOutOfSpace { throw error }
+    }
+  }
+
+  /// Creates the file by which a single node knows that the disk has chunks of a cluster.
+  func markAsHeld() async throws(ChunkError) {
+    try await run(.change) { [self] _ throws(FileError) in
+      do throws(FileError) {
+        try files.open(root / DiskMarker.clusterFileName, [.write, .create]).close()
+      } catch {
+        if !error.isOutOfSpace { throw error }
+      }
     }
   }
 
@@ -255,11 +268,14 @@ final class LocalChunkDisk: ChunkDisk {
 
   // MARK: Syncing
 
-  /// Makes all earlier writes durable.
   func sync(_ patience: Patience) async throws(ChunkError) {
     guard let file = state.withLock({ $0.root?.file }) else { throw .disk(.offline(number, reason: nil)) }
     try await queue.run(.sync, patience) { [self] progress in
-      if let failure = failure(ofSyncing: file, progress) { state.withLock { $0.syncFailure = failure } }
+      guard let failure = failure(ofSyncing: file, progress) else { return }
+      state.withLock {
+        $0.syncFailure = failure
+        $0.incarnation = .random(in: 1 ... .max)
+      }
     }
     if let failure = state.withLock({ $0.syncFailure.take() }) { throw failure }
   }
@@ -293,8 +309,6 @@ final class LocalChunkDisk: ChunkDisk {
 
   // MARK: Writing
 
-  /// The length from which the write-back of a chunk starts at once, and not with the next sync.
-  private static let writeBackBytes = 64 << 10
   /// The number of attempts to create a chunk file. Concurrent calls may remove the folder together with its
   /// last chunk.
   private static let createAttemptsMaximum = 10
@@ -303,12 +317,12 @@ final class LocalChunkDisk: ChunkDisk {
     _ pieces: [ByteBuffer], as name: ChunkFileName, of fileID: UUID, _ patience: Patience
   ) async throws(ChunkError) {
     let bytes = pieces.reduce(0) { $0 + $1.count }
-    let isMisplaced = LockedValue(false)
     let owner = try await run(.change, patience, bytes: bytes) { [self] progress throws(FileError) -> UUID? in
-      // In a cluster, no `sync` follows that would notice another disk at this path, so the write has to
-      // check.
-      defer { if isInCluster && device != nil && !isInPlace { isMisplaced.withLock { $0 = true } } }
-      if packsChunks, bytes <= Pack.chunkBytesMaximum, try pack(pieces, as: name, progress) { return nil }
+      if packsChunks, Pack.takes(chunkOf: bytes, inStripe: name.name.stripe),
+        try pack(pieces, as: name, progress)
+      {
+        return nil
+      }
       var isCreated = false
       do throws(FileError) {
         switch try createWithTopDirectory(name, of: fileID) {
@@ -317,8 +331,10 @@ final class LocalChunkDisk: ChunkDisk {
           isCreated = true
           state.withLock { $0.hasCreatedChunk = true }
           try file.write(gathering: pieces, at: 0)
-          if !isInCluster && bytes >= Self.writeBackBytes { try file.startWriteBack(at: 0, length: bytes) }
-          try finish(file, as: name)
+          let parent = file.path.parent
+          try unsynced.add(
+            chunksIn: file, from: 0, count: bytes,
+            newIn: name.hasOwnFolder ? [parent, parent.parent] : [parent])
           let wasPacked = try packs.length(of: name) != nil
           if wasPacked { try packs.remove([name]) }
           // A caller that has given up has put the chunk on another disk. The file stays if it replaced a
@@ -331,7 +347,6 @@ final class LocalChunkDisk: ChunkDisk {
         throw error
       }
     }
-    if isMisplaced.withLock({ $0 }) { throw .disk(.remounted(number)) }
     if let owner { throw .folderTaken(name.folder, by: owner) }
   }
 
@@ -363,8 +378,9 @@ final class LocalChunkDisk: ChunkDisk {
     throws(FileError) -> Bool
   {
     guard let packed = PackedName(name) else { return false }
-    let chunk = PackedChunk(
-      name: packed, bytes: pieces.reduce(into: ByteBuffer()) { $0.append($1) }, modified: time.wall)
+    var bytes = ByteBuffer(capacity: pieces.reduce(0) { $0 + $1.count })
+    for piece in pieces { bytes.append(piece) }
+    let chunk = PackedChunk(name: packed, bytes: bytes, modified: time.wall)
     let written = try FileError.nilIfNotFound { () throws(FileError) in
       try packs.write(chunk)
     }
@@ -373,16 +389,6 @@ final class LocalChunkDisk: ChunkDisk {
     let hadFile = try unsynced.remove(root / name.path, in: files)
     if !wasPacked, !hadFile, !progress.isAwaited { try packs.remove([name]) }
     return true
-  }
-
-  /// Makes a new file durable in a cluster, and otherwise leaves that to the next `sync`.
-  private func finish(_ file: File, as name: ChunkFileName) throws(FileError) {
-    let path = root / name.path
-    let directories = name.hasOwnFolder ? [path.parent, path.parent.parent] : [path.parent]
-    guard isInCluster else { return try unsynced.add(file, at: path, newIn: directories) }
-    try file.syncData()
-    for directory in directories { try files.syncDirectory(directory) }
-    try file.close()
   }
 
   private enum Creation {
@@ -539,23 +545,24 @@ extension LocalChunkDisk {
     -> ByteBuffer
   {
     try await run(.read, .untilLate, bytes: range.count) { [self] _ throws(FileError) in
-      guard
-        let file = try FileError.nilIfNotFound({ () throws(FileError) in
-          try files.open(root / name.path, .read)
-        })
-      else { return ByteBuffer() }
-      let headerBytes = try file.status().bytes - dataBytes
-      var bytes = ByteBuffer()
-      if Self.headerLengths ~= headerBytes {
+      func read(from file: File, _ chunk: Range<Int>) throws(FileError) -> ByteBuffer {
+        let headerBytes = chunk.count - dataBytes
+        guard Self.headerLengths ~= headerBytes, range.upperBound <= dataBytes else { return ByteBuffer() }
         // Otherwise the kernel would treat the read of the header as the start of a sequential read, and read
         // ahead.
         try file.advise(.random)
-        bytes.reserve(headerBytes + range.count)
-        try file.read(into: &bytes, count: headerBytes, at: 0)
-        try file.read(into: &bytes, count: range.count, at: headerBytes + range.lowerBound)
+        var bytes = ByteBuffer(capacity: headerBytes + range.count)
+        try file.read(into: &bytes, count: headerBytes, at: chunk.lowerBound)
+        try file.read(into: &bytes, count: range.count, at: chunk.lowerBound + headerBytes + range.lowerBound)
+        return bytes
       }
-      try file.close()
-      return bytes
+      if let packed = try packs.withPlace(of: name, read) { return packed }
+      return try FileError.nilIfNotFound { () throws(FileError) in
+        let file = try files.open(root / name.path, .read)
+        let bytes = try read(from: file, 0..<(try file.status().bytes))
+        try file.close()
+        return bytes
+      } ?? ByteBuffer()
     }
   }
 

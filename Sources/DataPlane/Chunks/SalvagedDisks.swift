@@ -25,7 +25,7 @@ public struct SalvagedDisks {
     self.files = files
     for root in roots {
       let disk = ChunkPacks(
-        onDisk: root, files: files, unsynced: nil, isReadOnly: true, time: SystemTime(),
+        onDisk: root, files: files, unsynced: UnsyncedFiles(), isReadOnly: true, time: SystemTime(),
         random: SystemRandom(), log: .disabled)
       var cause: String?
       do {

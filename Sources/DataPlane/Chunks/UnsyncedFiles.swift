@@ -14,18 +14,33 @@ final class UnsyncedFiles: Sendable {
     /// True if the next sync has to cover the whole file system. It starts as true, since an earlier process
     /// may have left anything unsynced.
     var needsAll = true
+    /// True if a commit may be waiting for the next sync.
+    var hasChunks = false
   }
 
   /// The limit on files that are synced individually. Each costs a flush of the device, so beyond this number
   /// one sync of the whole file system is faster.
   static let filesMaximum = 12
+  /// The limit on the files and directories together, in a sync of new chunks.
+  private static let syncsOfChunksMaximum = 2
+  /// The length from which the write-back of chunks starts at once, and not with the next sync.
+  private static let writeBackBytes = 64 << 10
 
   private let state = LockedValue(State())
+
+  /// Like `add`, for a file to which chunks have been written.
+  func add(chunksIn file: File, from start: Int, count: Int, newIn directories: [FilePath]) throws(FileError)
+  {
+    if count >= Self.writeBackBytes { try file.startWriteBack(at: start, length: count) }
+    try add(file, newIn: directories)
+    state.withLock { $0.hasChunks = true }
+  }
 
   /// Takes over a file that has just been written, and closes it when it is no longer needed.
   ///
   /// - Parameter directories: the directories on the file's path that have a new entry.
-  func add(_ file: File, at path: FilePath, newIn directories: [FilePath] = []) throws(FileError) {
+  func add(_ file: File, newIn directories: [FilePath] = []) throws(FileError) {
+    let path = file.path
     let isKept = state.withLock { state in
       if state.needsAll { return false }
       state.directories.formUnion(directories)
@@ -63,7 +78,10 @@ final class UnsyncedFiles: Sendable {
   ///
   /// - Parameter root: a descriptor that has been open since the disk was first used.
   func sync(_ root: File, in fileSystem: any FileSystem, _ progress: () -> Void) throws(FileError) {
-    let taken = state.withLock { exchange(&$0, with: State(needsAll: false)) }
+    var taken = state.withLock { exchange(&$0, with: State(needsAll: false)) }
+    if taken.hasChunks && taken.files.count + taken.directories.count > Self.syncsOfChunksMaximum {
+      taken.needsAll = true
+    }
     do throws(FileError) {
       if taken.needsAll {
         try root.syncFileSystem()

@@ -193,6 +193,8 @@ public struct ErrorNumber: Error, RawRepresentable, Hashable, Sendable {
   public static let tooManyLinks = ErrorNumber(rawValue: EMLINK)
   /// ENODATA: the extended attribute does not exist.
   public static let noData = ErrorNumber(rawValue: ENODATA)
+  /// ENXIO: there is no further data or hole in the file.
+  public static let noDeviceOrAddress = ErrorNumber(rawValue: ENXIO)
   /// ENOLCK: there are too many locks.
   public static let noLocks = ErrorNumber(rawValue: ENOLCK)
   /// ERANGE: the value does not fit.

@@ -18,8 +18,28 @@ public protocol DirectoryLeasing: FileOperations {
   /// Atomically creates a file with its content, and opens the file. A retry only opens the file.
   func store(_ file: NewFile, content: ByteBuffer, _ mode: OpenMode) async throws(FileOperationError)
     -> OpenedFile
+  /// Creates files that have been closed, with one commit.
+  ///
+  /// - Returns: false if the node has refused the call, which may be a retry. `store` then shows the fate of each file.
+  /// - Throws: if no node could be reached.
+  func store(closed files: [ClosedFile]) async throws(FileOperationError) -> Bool
+
   /// Like `close`, but the node may learn of it as late as the next `keepLeases`.
   func closeLazily(_ handle: FileHandle) async throws(FileOperationError)
+}
+
+/// A new file with all its content.
+public struct ClosedFile: Sendable {
+  /// The limits on the files of one call.
+  public static let batchMaximum = (files: 64, bytes: 512 << 10)
+
+  public var new: NewFile
+  public let content: ByteBuffer
+
+  public init(_ new: NewFile, content: ByteBuffer) {
+    self.new = new
+    self.content = content
+  }
 }
 
 /// The node's side of `DirectoryLeasing`, for a gateway.

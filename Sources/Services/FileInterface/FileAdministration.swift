@@ -27,7 +27,9 @@ public protocol FileAdministration: Sendable {
   var mark: LogMark? { get }
   /// True if all changes before the mark of an earlier run are in the log, and have been synced since.
   func isDurable(_ mark: LogMark) async throws(FileOperationError) -> Bool
-  /// Runs a client's request in a cluster. Its first change of names or attributes is committed together with `id`.
+  /// True if no failure takes back a change that has returned. Only then is it of use to `record` requests.
+  var keepsEveryCommit: Bool { get }
+  /// Runs a client's request. Its first change of names or attributes is committed together with `id`.
   func record<Output>(
     request id: UUID, _ body: () async throws(FileOperationError) -> Output
   ) async throws(FileOperationError) -> Output

@@ -69,10 +69,14 @@ public protocol FileOperations: FileReading {
   /// Writes all bytes. A file opened for appending gets them at its end.
   func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64) async throws(FileOperationError)
   /// Waits for writes that have returned but have not reached the service yet. A mount calls this method
-  /// before every request other than a write.
+  /// before every request other than a write or a sync.
   func settleWrites() async throws(FileOperationError)
   /// Allocates, zeroes or removes a range, as fallocate(2) does with the same mode. Space is checked, but not reserved.
   func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle) async throws(FileOperationError)
+  /// Returns the first offset from `offset` on that is in a hole, or in data. The end of the file counts as a
+  /// hole, and data may include zeros. Throws ENXIO if there is no such offset before the end.
+  func seek(_ handle: FileHandle, from offset: UInt64, toHole: Bool) async throws(FileOperationError)
+    -> UInt64
   /// Extends a file with the content that `source` has at the same offset, without storing the content again.
   ///
   /// - Returns: the number of bytes shared, which may be fewer than `count`. If it is 0, the caller has to
@@ -170,7 +174,7 @@ public struct NewNode: Hashable, Sendable {
   public var target: ByteBuffer
   /// An unused ID for the file, or nil to generate an ID.
   public var fileID: UUID?
-  /// The final path of a file that is stored as a whole. Its chunks get a folder of their own, with an index.
+  /// The final path of a file that WormFS's call stores. On a single node its chunks get a folder of their own, with an index.
   public var path: String?
 
   public init(

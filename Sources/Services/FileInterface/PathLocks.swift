@@ -6,12 +6,14 @@ public import Runtime
 /// these operations.
 public protocol WebDAVOperations: FileOperations {
   var pathLocks: PathLocks { get }
-  /// Sets a lock that applies to all other clients: their changes in its scope fail with EBUSY.
+  /// Sets a lock that applies to all clients but `PathLocks.gateway`: their changes in its scope fail with
+  /// EBUSY. The lock is in the log, so it outlasts a restart and a change of the leader.
   ///
   /// - Returns: nil if the lock was granted.
   func lock(_ lock: PathLock) async throws(FileOperationError) -> PathLocks.Refusal?
-  /// Refreshes or removes locks.
-  func updatePathLocks(_ update: (inout PathLocks) -> Void)
+  /// Stores the new expiry of a lock. Returns false if the lock has been removed.
+  func refresh(_ lock: PathLock) async throws(FileOperationError) -> Bool
+  func unlock(_ locks: [PathLock]) async throws(FileOperationError)
   /// True if a program has a lock of fcntl(2) or flock(2) on a file.
   func hasRangeLocks(_ inode: InodeNumber) -> Bool
   /// Removes a file or an empty directory, or throws `Replacement.renamed` if that could harm the source.
@@ -36,12 +38,12 @@ public struct PathLock: Sendable {
   /// The user who may submit the token.
   public let user: String
   /// The holder's description of itself, which only the gateway interprets.
-  public let owner: (any Sendable)?
+  public let owner: ByteBuffer
   public var expiry: MonotonicInstant
 
   public init(
     token: String, root: Path, isDirectory: Bool, isExclusive: Bool, isDeep: Bool, user: String,
-    owner: (any Sendable)? = nil, expiry: MonotonicInstant
+    owner: ByteBuffer = ByteBuffer(), expiry: MonotonicInstant
   ) {
     self.token = token
     self.root = root
@@ -65,6 +67,8 @@ public struct PathLocks: Sendable {
   }
 
   public static let perUserMaximum = 1000
+  /// The client ID of the WebDAV gateway. Locks do not apply to the gateway, which checks lock tokens itself.
+  public static let gateway = UUID(high: 0, low: .max)
 
   private var locks: [PathLock.Path: [PathLock]] = [:]
   /// The latest expiry of any lock.
@@ -109,10 +113,15 @@ public struct PathLocks: Sendable {
       return .conflict(other)
     }
     if all.count(where: { $0.user == lock.user }) >= Self.perUserMaximum { return .tooMany }
+    insert(lock)
+    return nil
+  }
+
+  /// Adds a lock that has been granted before.
+  public mutating func insert(_ lock: PathLock) {
     locks[lock.root, default: []].append(lock)
     greatestDepth = max(greatestDepth, lock.root.count)
     lastExpiry = max(lastExpiry, lock.expiry)
-    return nil
   }
 
   /// Stores the new expiry of a lock, unless it was removed.
@@ -126,9 +135,8 @@ public struct PathLocks: Sendable {
     if locks[lock.root]?.isEmpty == true { locks[lock.root] = nil }
   }
 
-  public mutating func removeAll(at root: PathLock.Path) { locks[root] = nil }
-
-  public mutating func removeAll(in tree: PathLock.Path) {
-    locks = locks.filter { !$0.key.starts(with: tree) }
+  /// The locks whose root is a path, or is below that path.
+  public func all(in tree: PathLock.Path) -> [PathLock] {
+    locks.filter { $0.key.starts(with: tree) }.flatMap(\.value)
   }
 }

@@ -26,16 +26,18 @@ struct BlockTests {
     }
   }
 
-  @Test(arguments: [(12, false), (13, true)])
-  func `a sync covers only our files, unless they are many`(stripes: UInt64, syncsAll: Bool) async throws {
+  @Test(arguments: [(12, true, false), (1, false, false), (2, false, true)])
+  func `a sync covers only our files, unless they are many`(stripes: UInt64, packs: Bool, syncsAll: Bool)
+    async throws
+  {
     let files = SimulatedFileSystem()
-    let fixture = try await StoreFixture(files: files)
-    _ = try await fixture.write(content(10), .fourPlusTwo, path: "/first")
+    let fixture = try await StoreFixture(files: files) { $0.packsChunks = packs }
+    _ = try await fixture.write(content(10), .fourPlusTwo, index: 100, path: nil)
     await fixture.store.sync()
     try files.open("/disks/foreign", [.write, .create]).close()
     var written: [StoredStripe] = []
     for index in 0..<stripes {
-      written.append(try await fixture.write(content(1000), .fourPlusTwo, index: index))
+      written.append(try await fixture.write(content(1000), .fourPlusTwo, index: index, path: nil))
     }
     await fixture.store.sync()
     let after = files.afterCrash(.nothing)

@@ -134,7 +134,22 @@ struct HolderTests {
     let cluster = try await ClusterFixture(disks: [1, 1])
     try cluster.holders[0].files.replace(atomically: "/epoch", with: ByteBuffer("garbage!"))
     try cluster.holders[0].cutPower()
+    await cluster.store.checkDisks()
     #expect(try await cluster.write(1, 1).spareChunks == 1)
+  }
+
+  @Test func `the chunks of a holder that loses power before their sync count as lost`() async throws {
+    let cluster = try await ClusterFixture(disks: [1, 1, 1])
+    let file = UUID(high: 1, low: 2)
+    let coding = try StripeCoding(dataChunks: 1, parityChunks: 2, stripeBytes: 6000)
+    let written = try await cluster.store.writeUnsynced(
+      [content(6000)],
+      of: NewStripe(fileID: file, folder: FolderHash.prefix(for: file), index: 0, offset: 0, coding: coding))
+    try cluster.holders[0].cutPower()
+    let stripe = try await cluster.store.sync([written])[0]
+    #expect(
+      stripe.disks.compactMap(\.self).map { cluster.holder(of: $0).site.node }.sorted()
+        == cluster.holders[1...].map(\.site.node))
   }
 
   @Test func `a holder reports a disk that it cannot prepare`() async throws {

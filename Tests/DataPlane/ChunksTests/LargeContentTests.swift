@@ -21,10 +21,11 @@ struct LargeContentTests {
     let new = NewStripe(
       fileID: file, folder: FolderHash.prefix(for: file), index: 1, version: 9, offset: UInt64(bytes.count),
       coding: try StripeCoding(dataChunks: 4, parityChunks: 2, stripeBytes: bytes.count))
-    return try await cluster.store.write(new) { location in
+    let written = try await cluster.store.write(new) { location in
       try await before(location)
       return try await location.write(bytes, on: StoreFixture.pool, through: transports)
     }
+    return try await cluster.store.sync([written])[0]
   }
 
   @Test func `a stripe that another node has written survives a power cut and the loss of a node`()

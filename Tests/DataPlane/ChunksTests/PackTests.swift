@@ -20,7 +20,7 @@ import Testing
 
   private static func open(_ files: any FileSystem, locatorsFrom chunks: Int = 8192) -> ChunkPacks {
     ChunkPacks(
-      onDisk: root, files: files, unsynced: nil, locatorChunksMinimum: chunks, time: ManualTime(),
+      onDisk: root, files: files, unsynced: UnsyncedFiles(), locatorChunksMinimum: chunks, time: ManualTime(),
       random: SeededRandom(seed: 1),
       log: .disabled)
   }
@@ -43,6 +43,7 @@ import Testing
     let name = try #require(PackedName(name(number)))
     _ = try packs.write(
       PackedChunk(name: name, bytes: bytes, modified: Timestamp(nanoseconds: 7)))
+    try packs.unsynced.sync(try packs.files.open(root, [.read, .directory]), in: packs.files) {}
   }
 
   private static func maintain(_ packs: ChunkPacks, isShortOfSpace: Bool = false) throws {

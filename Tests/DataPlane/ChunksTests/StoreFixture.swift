@@ -44,7 +44,7 @@ struct StoreFixture {
   /// Writes content as a stripe of its own file.
   func write(
     _ content: ByteBuffer, _ coding: StripeCoding, index: UInt64 = 0, version: UInt64 = 1,
-    path: String = "/a"
+    path: String? = "/a"
   ) async throws -> StoredStripe {
     try await store.writeUnsynced(
       [content], of: newStripe(coding, index: index, version: version, path: path)
@@ -57,11 +57,14 @@ struct StoreFixture {
 
   var salvaged: SalvagedDisks { SalvagedDisks(store.disks.map(\.configuration.path), in: files) }
 
+  /// - Parameter path: nil for a file without a folder of its own.
   func newStripe(
-    _ coding: StripeCoding, index: UInt64 = 0, version: UInt64 = 1, path: String = "/a"
+    _ coding: StripeCoding, index: UInt64 = 0, version: UInt64 = 1, path: String? = "/a"
   ) -> NewStripe {
-    NewStripe(
-      fileID: UUID(high: 1, low: 2), folder: FolderHash(ofPath: path).folder(), index: index,
+    let file = UUID(high: 1, low: 2)
+    return NewStripe(
+      fileID: file, folder: path.map { FolderHash(ofPath: $0).folder() } ?? FolderHash.prefix(for: file),
+      index: index,
       version: version, offset: index * UInt64(coding.stripeBytes), coding: coding,
       description: FileDescription(fileBytes: 77))
   }

@@ -58,19 +58,19 @@ struct SyncTests {
     #expect(durable.withLock(\.count) == 150)
   }
 
-  @Test(arguments: [(1, false), (13, true)])
+  @Test(arguments: [(1, false), (2, true)])
   func `a sync covers only what was written and removed, unless that is much`(count: Int, isWhole: Bool)
     async throws
   {
     let files = SimulatedFileSystem()
-    let fixture = try await StoreFixture(files: files)
-    let removed = try await fixture.write(content(1000), .fourPlusTwo, index: 100)
+    let fixture = try await StoreFixture(files: files) { $0.packsChunks = false }
+    let removed = try await fixture.write(content(1000), .fourPlusTwo, index: 100, path: nil)
     await fixture.store.sync()
     let before = Self.syncs(files)
     await fixture.store.remove([removed])
     var stripes: [StoredStripe] = []
     for index in 0..<UInt64(count) {
-      stripes.append(try await fixture.write(content(1000), .fourPlusTwo, index: index))
+      stripes.append(try await fixture.write(content(1000), .fourPlusTwo, index: index, path: nil))
     }
     await fixture.store.sync()
     #expect((Self.syncs(files) > before) == isWhole)

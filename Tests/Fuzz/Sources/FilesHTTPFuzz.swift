@@ -2,6 +2,7 @@ import Core
 import FilesHTTP
 import FilesProtocol
 import HTTP
+import Runtime
 import XML
 
 /// Bodies of WebDAV requests: a property is stored by writing it, so it must be read as the same again.
@@ -32,6 +33,14 @@ let filesHTTPFieldsFuzz = FuzzTarget(name: "files-http-fields") { bytes in
   law(Set(HandleNotice.handles(in: HandleNotice.text(of: handles))) == handles, "a notice loses handles")
   if let credentials = BasicCredentials(parsing: text) {
     law(!credentials.name.utf8.contains(UInt8(ascii: ":")), "the name has a part of the password")
+  }
+  if let time = Timestamp(parsingSeconds: text), let seconds = Double(text) {
+    law(abs(Double(time.nanoseconds) / 1e9 - seconds) < 0.001, "another time than the seconds say")
+  }
+  if let part = try? UploadPart(parsing: text) {
+    law(
+      (try? UploadPart(parsing: part.description))?.description == part.description,
+      "written and read, it is another part")
   }
   if let metadata = try? UploadMetadata(parsing: text) {
     law(metadata.values[""] == nil, "metadata with an empty key")

@@ -180,6 +180,12 @@ final class CrashingFileSystem: FileOperations {
     try await model.share(count, at: offset, of: source, with: handle)
   }
 
+  func seek(_ handle: FileHandle, from offset: UInt64, toHole: Bool) async throws(FileOperationError)
+    -> UInt64
+  {
+    try await model.seek(handle, from: offset, toHole: toHole)
+  }
+
   func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle) async throws(FileOperationError) {
     store(state.withLock { $0.inodes[handle] })
     try await change { () throws(FileOperationError) in

@@ -184,6 +184,7 @@ func errorNumber<Output>(_ body: () async throws(FileOperationError) -> Output) 
 /// Administration of the model.
 struct TestAdministration: FileAdministration {
   let files: CrashingFileSystem
+  let keepsEveryCommit = false
 
   init(_ files: CrashingFileSystem) { self.files = files }
 

@@ -3,7 +3,6 @@ import Core
 import Disk
 import DomainTestKit
 import FileInterface
-import FileService
 import FilesProtocol
 import Foundation
 import HTTP
@@ -15,6 +14,7 @@ import Runtime
 import TestKit
 import Testing
 
+@testable import FileService
 @testable import FilesHTTP
 
 @Suite("A COPY notices what happens while it runs") struct CopyTests {
@@ -65,7 +65,7 @@ import Testing
           token: "token", root: [ByteBuffer("copy")], isDirectory: false, isExclusive: true, isDeep: true,
           user: "bob",
           expiry: .never)
-        files.updatePathLocks { _ = $0.add(lock, at: SystemTime().monotonic) }
+        files.service.locks.updatePaths { _ = $0.add(lock, at: SystemTime().monotonic) }
       }
       return event == .revocation ? nil : user
     }
@@ -101,7 +101,7 @@ import Testing
       do {
         try await service.start()
         try await group.next().runUncancelled {
-          try await body(service.connect(as: Core.UUID(high: 0, low: 1)))
+          try await body(service.connect(as: PathLocks.gateway))
         }
       } catch {
         Issue.record(error)

@@ -61,6 +61,51 @@ final class HeldFilesTests {
     }
   }
 
+  private func createClosed(_ name: String) throws -> InodeNumber {
+    let inode = try #require(create(name)).inode
+    let isClosed = held.close(inode) && held.release(inode)
+    #expect(isClosed)
+    return inode
+  }
+
+  private func apply(_ change: HeldFiles.NameChange, to inode: InodeNumber) -> Bool {
+    held.apply(change, to: inode, in: directory, at: now, wall: wall) != nil
+  }
+
+  private func beginBatch() -> [String] {
+    held.beginBatch().map { String(decoding: [UInt8]($0.new.name), as: UTF8.self) }
+  }
+
+  @Test func `a batch has the closed files in their order, up to one that is still in use`() throws {
+    lease()
+    let late = try #require(create("late")).inode
+    _ = try createClosed("first")
+    _ = held.close(late)
+    _ = try createClosed("last")
+    #expect(beginBatch() == ["first"])
+    _ = held.release(late)
+    #expect(beginBatch() == ["first", "late", "last"])
+  }
+
+  @Test func `a batch has a limit`() throws {
+    lease()
+    for number in 0...ClosedFile.batchMaximum.files { _ = try createClosed("\(number)") }
+    #expect(beginBatch().count == ClosedFile.batchMaximum.files)
+  }
+
+  @Test func `a closed file takes only a free name, and only until it is sent`() throws {
+    lease(names: ["old"])
+    let inode = try createClosed("temporary")
+    #expect(!apply(.rename(to: ByteBuffer("old")), to: inode))
+    #expect(!apply(.unlink(ByteBuffer("temporary")), to: inode))
+    #expect(apply(.link(ByteBuffer("final")), to: inode))
+    #expect(create("final") == nil)
+    #expect(beginBatch().isEmpty)
+    #expect(apply(.unlink(ByteBuffer("temporary")), to: inode))
+    #expect(beginBatch() == ["final"])
+    #expect(!apply(.rename(to: ByteBuffer("later")), to: inode))
+  }
+
   @Test func `a recall may overtake its lease`() {
     lease(isRecalled: true)
     #expect(create() == nil)

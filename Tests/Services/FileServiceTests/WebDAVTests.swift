@@ -60,7 +60,7 @@ private func pathLock(
 }
 
 @Suite("The operations for WebDAV") struct WebDAVTests {
-  private static let gateway = UUID(high: 0, low: 1)
+  private static let gateway = PathLocks.gateway
   private static let mount = UUID(high: 0, low: 2)
 
   @Test func aWaitForARangeLockEndsWithThePathLock() async throws {
@@ -76,7 +76,7 @@ private func pathLock(
       await #expect(throws: FileOperationError(.wouldBlock)) {
         try await mount.lock(range, of: handle, waits: false)
       }
-      gateway.updatePathLocks { $0.removeAll(at: path("/file")) }
+      try await gateway.unlock([pathLock("/file")])
       try await waiting
     }
   }

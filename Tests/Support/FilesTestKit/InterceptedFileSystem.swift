@@ -135,6 +135,12 @@ public struct InterceptedFileSystem: FileOperations {
     return try await base.share(count, at: offset, of: source, with: handle)
   }
 
+  public func seek(_ handle: FileHandle, from offset: UInt64, toHole: Bool) async throws(FileOperationError)
+    -> UInt64
+  {
+    try await base.seek(handle, from: offset, toHole: toHole)
+  }
+
   public func settleWrites() async throws(FileOperationError) { try await base.settleWrites() }
 
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {

@@ -334,6 +334,17 @@ extension ModelFileSystem {
     }
   }
 
+  /// The model reports no holes.
+  public func seek(_ handle: FileHandle, from offset: UInt64, toHole: Bool) async throws(FileOperationError)
+    -> UInt64
+  {
+    try perform { state throws(FileOperationError) in
+      let size = try state.opened(handle).inode.attributes.size
+      guard offset < size else { throw FileOperationError(.noDeviceOrAddress) }
+      return toHole ? size : offset
+    }
+  }
+
   /// The model has no stripes, so its callers copy.
   public func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
     async throws(FileOperationError) -> Int

@@ -42,12 +42,12 @@ class FilesCluster(Cluster):
         } | node.settings
         return node
 
-    def mount(self, name, nodes, prefix=()):
+    def mount(self, name, nodes, prefix=(), options="hard"):
         """Returns the process, whose `path` is the directory."""
         path, key = self.folder / name, write(self.folder / "local.psk", read(nodes[0].data / "identities/local.psk"))
         path.mkdir()
         key.chmod(0o600)
-        command = [*prefix, VARVE, "mount", ",".join(node.api for node in nodes), path, "--key-file", key, "-o", "hard"]
+        command = [*prefix, VARVE, "mount", ",".join(node.api for node in nodes), path, "--key-file", key, "-o", options]
         client = Process(command, f"{path}.log", cwd=self.folder)
         client.wait_until("the mount", lambda: "node ready" in client.output() and os.path.ismount(path))
         client.path = path

@@ -12,12 +12,12 @@ from ..harness.cluster import signal_with_etcd
 from ..harness.disks import cut_power
 
 
-def cut_power_of_all(cluster):
+def cut_power_of(nodes):
     """Each node must have a `disk`."""
-    for node in cluster.nodes:
+    for node in nodes:
         signal_with_etcd(node, signal.SIGKILL)
-    cut_power([node.disk for node in cluster.nodes], cluster.nodes)
-    for node in cluster.nodes:
+    cut_power([node.disk for node in nodes], nodes)
+    for node in nodes:
         node.clear_memory()
         # The disk is busy until etcd has ended.
         wait("the disk", lambda node=node: node.disk.remount() or True, ignoring=AssertionError)
@@ -59,11 +59,17 @@ def kinds_of_files(data):
     return {kind: path for kind, path in kinds.items() if not re.match(r"log/(?!__varve-|files-|orders-).*/|.*aside", kind)}
 
 
-@contextlib.contextmanager
 def changed_syncs(node, effect, log="/dev/null"):
     """Changes each sync of a running node, as by `error=EIO` or `delay_exit=200ms`."""
-    calls, pid = "fsync,fdatasync", node.process.pid
-    with subprocess.Popen(["strace", "-qqf", f"-o{log}", f"-etrace={calls}", f"-einject={calls}:{effect}", f"-p{pid}"]) as tracer:
+    return changed_calls(node, "fsync,fdatasync,syncfs", effect, log)
+
+
+@contextlib.contextmanager
+def changed_calls(node, calls, effect, log="/dev/null", path=None):
+    """With a path, changes only the calls that name this path."""
+    pid = node.process.pid
+    options = [f"-o{log}", f"-etrace={calls}", f"-einject={calls}:{effect}", f"-p{pid}", *([f"-P{path}"] if path else [])]
+    with subprocess.Popen(["strace", "-qqfy", *options]) as tracer:
         try:
             wait("the tracer", lambda: f"TracerPid:\t{tracer.pid}" in Path(f"/proc/{pid}/status").read_text())
             yield

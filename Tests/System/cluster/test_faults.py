@@ -20,7 +20,7 @@ from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
 from ..harness.disks import LoopDisk
 from ..harness.network import Network
 from .applications import Applications
-from .harm import changed_syncs, cut_power_of_all, flip, truncate
+from .harm import changed_syncs, cut_power_of, flip, truncate
 from .history import TOPIC, History
 from .pipeline import TOPICS, Pipeline, java_copier
 from .wide import WIDE, WideHistory
@@ -103,7 +103,7 @@ def kill_all(cluster, history, leader, followers):
 
 
 def cut_power_and_lose_records(cluster, history, leader, followers):
-    cut_power_of_all(cluster)
+    cut_power_of(cluster.nodes)
     for partition, harm in zip(sorted(followers[0].data.glob("log/*-0")), itertools.cycle([flip, truncate])):
         harm(max(partition.glob("*.log")), None)
     # The node that starts first campaigns first.
@@ -303,7 +303,7 @@ def test_nodes_that_have_lost_their_write_ahead_files_wait_for_the_intact_node(f
         *sick, intact = cluster.start().nodes
         with wide:
             wide.wait_for_writes(20)
-            cut_power_of_all(cluster)
+            cut_power_of(cluster.nodes)
         for node in sick:
             for path in node.data.glob("log/*.wal"):
                 path.with_suffix(".used").touch()
@@ -327,7 +327,7 @@ def test_power_cuts_of_all_nodes_lose_no_record_of_a_thousand_partitions(folder,
             for _ in range(duration(1, 20)):
                 history.wait_for_writes()
                 wide.wait_for_writes(choices.randrange(1, 100))
-                inflict(lambda *_: cut_power_of_all(cluster), cluster, history, None, None)
+                inflict(lambda *_: cut_power_of(cluster.nodes), cluster, history, None, None)
         wide.check()
         check_logs(cluster, history)
 

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import http.client
 import itertools
 import os
 import random
@@ -17,16 +18,17 @@ import pytest
 
 from ..clients.sync_client_peer import User
 from ..faults.test_flipped_bits import flip
-from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, read, write
+from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, TRY_LATER, read, write
 from ..files.test_small_files import UNPACKED, state, unpacking_elsewhere
 from ..harness import PATIENCE, ROOT, Process, free_port, run, wait
 from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
-from ..harness.disks import cut_power
+from ..harness.disks import LoopDisk, cut_power
 from ..harness.web import WITHOUT_PROXIES
 from ..mount.programs import PROGRAMS
 from ..node.test_log_places import SyncClient
 from ..sync.accounts import IdentityProvider
 from .files import STRIPE, FilesCluster, credentials
+from .harm import changed_calls, cut_power_of
 from .test_faults import Hosts
 
 with_mounts = pytest.mark.needs("root", "fuse")
@@ -368,6 +370,45 @@ def test_two_mounts_lose_nothing_while_leaders_and_holders_fail(folder, count, s
         for mount in mounts:
             mount.stop()
         cluster.verify()
+
+
+@pytest.mark.needs("root", "loop")
+def test_an_upload_outlasts_the_power_cut_of_a_holder_whose_chunks_are_unsynced(folder):
+    content, half = os.urandom(24 * STRIPE), 12 * STRIPE
+    with FilesCluster(folder, settings={"files.checkpoint_interval": "1h"}, fails_over=True) as cluster:
+        for node in cluster.nodes:
+            node.disk = LoopDisk(node.data, 1 << 30)
+            node.data.chmod(0o700)
+        cluster.start().wait_for_disks()
+        leader, holder = cluster.leader(), cluster.followers()[0]
+        with contextlib.closing(http.client.HTTPConnection(leader.dav, timeout=PATIENCE)) as client:
+            client.request("PUT", "/file", None, credentials(leader) | {"Content-Length": len(content)})
+            client.send(content[:half])
+            wait("the first chunks", lambda: cluster.chunks(holder))
+            cut_power_of([holder])
+            holder.launch()
+            cluster.settle()
+            client.send(content[half:])
+            assert client.getresponse().status == 201
+        # Each stripe must be durable on enough of the other nodes.
+        cut_power_of(cluster.nodes)
+        for node in cluster.nodes:
+            if node is not leader:
+                node.launch()
+        assert cluster.retrieve("/file") == content
+
+
+@pytest.mark.needs("root")
+def test_a_stopping_leader_whose_service_hangs_gives_up_its_leadership(cluster, folder):
+    leader, others, log = cluster.leader(), cluster.followers(), folder / "calls"
+    # The service `access` reads this directory every second.
+    with changed_calls(leader, "openat", "delay_enter=600s", log, "data/identities"):
+        wait("the hanging call", lambda: read(log))
+        leader.process.terminate()
+        (line,) = leader.wait_for_lines("giving up the leadership")
+        assert line["service"] == "access"
+        cluster.leader(among=others)
+    assert leader.process.wait(PATIENCE) == TRY_LATER
 
 
 def test_a_running_node_takes_a_disk_and_keeps_it_after_a_restart_and_a_failover(cluster, folder):

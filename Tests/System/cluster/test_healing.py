@@ -16,7 +16,7 @@ from ..harness import Cluster, wait
 from ..harness.cluster import signal_with_etcd
 from ..harness.disks import LoopDisk
 from .files import FilesCluster
-from .harm import age, cut_power_of_all, delete, flip, kinds_of_files, truncate
+from .harm import age, cut_power_of, delete, flip, kinds_of_files, truncate
 
 pytestmark = pytest.mark.needs("root", "loop")
 
@@ -68,7 +68,7 @@ class Sweep(FilesCluster):
         self.victim.stop()
 
     def cut_power(self):
-        cut_power_of_all(self)
+        cut_power_of(self.nodes)
 
     def harm(self, harm, path):
         print(harm.__name__, path)

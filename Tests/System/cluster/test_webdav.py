@@ -6,6 +6,8 @@ import os
 import socket
 import ssl
 import struct
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -127,14 +129,17 @@ def test_reads_and_changes_share_a_connection(leader, follower):
     assert token[1:-1].encode() in follower(207, "PROPFIND", "/", Depth="1").body
     assert follower(200, "GET", "/resumed", If=f"({token})").body == b"abcabc"
     follower(204, "UNLOCK", "/resumed", **{"Lock-Token": token})
+    # The body of a follower of release 0.1.0 is not the content.
+    leader(503, "PUT", "/resumed", **{"varve-deposited-length": 1 << 20})
     # The refusal comes before the content is sent.
-    follower(409, "PUT", "/no/parent", Expect="100-continue", **{"Content-Length": 1 << 20})
+    follower(409, "PUT", "/no/parent", Expect="100-continue", **{"Content-Length": 2 << 20})
 
 
 def test_an_upload_is_streamed_and_leaves_no_file_if_it_breaks_off(leader, follower):
     written = leader.node.metrics()["varve_files_written_bytes_total"]
     follower.request("PUT", "/broken", None, credentials(leader.node) | {"Transfer-Encoding": "chunked"})
-    follower.send(b"%x\r\n%s\r\n" % (len(CONTENT), CONTENT))
+    # The follower passes the content on in parts of 8 MiB.
+    follower.send(b"%x\r\n%s\r\n" % (4 * len(CONTENT), 4 * CONTENT))
     wait("the first stripes", lambda: leader.node.metrics()["varve_files_written_bytes_total"] > written)
     follower.close()
     leader.node.wait_for_lines("/broken")
@@ -246,6 +251,65 @@ def test_the_download_of_a_replaced_file_breaks_off_once_the_file_is_gone(leader
     with pytest.raises(http.client.IncompleteRead) as failure:
         response.read()
     assert content.startswith(failure.value.partial)
+
+
+@pytest.mark.needs("root", "fuse")
+def test_a_rolling_restart_fails_no_request(cluster, leader):
+    """Each node stops while an upload and a download are halfway through every node, and while a mount writes."""
+    content, half = CONTENT * 9, 5 * len(CONTENT)
+    leader(201, "PUT", "/download", content)
+    token = leader(201, "LOCK", "/locked", EXCLUSIVE).headers["Lock-Token"]
+    leader.close()
+    mount, is_done = cluster.mount("rolling", cluster.nodes, options="write_behind"), threading.Event()
+
+    def begin_transfers(node, path):
+        sender, receiver = Client(node), Client(node)
+        sender.request("PUT", path, None, credentials(node) | {"Content-Length": len(content)})
+        sender.send(content[:half])
+        receiver.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 256 << 10)
+        download = receiver.begin("GET", "/download")
+
+        def finish():
+            with contextlib.closing(sender), contextlib.closing(receiver):
+                sender.send(content[half:])
+                assert sender.getresponse().status == 201
+                assert download.read() == content
+
+        return finish
+
+    def write_files():
+        names = []
+        while not is_done.wait(0.05):
+            names.append(str(len(names)))
+            write(mount.path / "written" / names[-1], names[-1])
+        run(["sync", mount.path])
+        return names
+
+    with ThreadPoolExecutor(1) as threads:
+        writer = threads.submit(write_files)
+        try:
+            for stopping in (cluster.followers()[0], cluster.leader()):
+                paths = {node: f"/{stopping.name}-{node.name}" for node in cluster.nodes}
+                transfers = {node: begin_transfers(node, path) for node, path in paths.items()}
+                stopping.process.terminate()
+                wait("the stop to begin", lambda stopping=stopping: not stopping.is_ready())
+                transfers.pop(stopping)()
+                assert stopping.process.wait(PATIENCE) == 0
+                for finish in transfers.values():
+                    finish()
+                stopping.launch()
+                cluster.settle()
+                cluster.wait_for_disks()
+                with contextlib.closing(Client(cluster.leader())) as client:
+                    assert all(client(200, "GET", path).body == content for path in paths.values())
+                    client(423, "PUT", "/locked", b"intruder")
+                    client(204, "PUT", "/locked", b"holder", If=f"({token})")
+        finally:
+            is_done.set()
+        names = writer.result()
+    mount.stop()
+    with contextlib.closing(Client(cluster.leader())) as client:
+        assert all(client(200, "GET", f"/written/{name}").body == name.encode() for name in names)
 
 
 def test_connections_to_followers_outlast_a_failover(cluster):

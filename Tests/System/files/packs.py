@@ -8,7 +8,7 @@ import struct
 from pathlib import Path
 
 # At 2+1, the chunks of a stripe of this size are too large for packs, so each chunk is a file.
-UNPACKED = 256 << 10
+UNPACKED = 4 << 20
 LARGE_STRIPES = {"files.stripe": UNPACKED}
 
 HEADER = struct.Struct("<4s16sQIHBIqII")

@@ -147,6 +147,7 @@ def test_rclone_copies_syncs_moves_and_purges(client, folder):
         "RCLONE_LOW_LEVEL_RETRIES": "1",
         "RCLONE_WEBDAV_URL": client.url("/"),
         "RCLONE_WEBDAV_USER": "admin",
+        "RCLONE_WEBDAV_VENDOR": "owncloud",
         "HOME": folder,
     }
 
@@ -155,6 +156,14 @@ def test_rclone_copies_syncs_moves_and_purges(client, folder):
 
     environment["RCLONE_WEBDAV_PASS"] = command("obscure", KEYS["admin"]).strip()
     command("copy", source, ":webdav:rclone")
+    for seconds, verb in ((1_000_000_000, "copy"), (1_000_000_060, "sync")):
+        # A second run must notice changes that keep the size.
+        for name in ("large", "old"):
+            os.utime(write(f"{source}/{name}", random.randbytes(len(files[name]))), (seconds, seconds))
+        command(verb, source, ":webdav:rclone")
+        command("check", "--download", source, ":webdav:rclone")
+    assert client.request(200, "HEAD", "/rclone/large").headers["Last-Modified"] == "Sun, 09 Sep 2001 01:47:40 GMT"
+    client.request(400, "PUT", "/rclone/old", b"new", {"X-OC-Mtime": "yesterday"})
     os.remove(f"{source}/old")
     command("sync", source, ":webdav:rclone")
     command("move", ":webdav:rclone", ":webdav:moved")

@@ -31,10 +31,10 @@ def create_node(folder, disks=3, settings=None):
     return FilesNode.with_disks(folder, disks, defaults | (settings or {}))
 
 
-def mount_remotely(node):
+def mount_remotely(node, *options):
     directory = node.folder / "remote"
     os.mkdir(directory)
-    client = Process([VARVE, "mount", node.address, directory], f"{directory}.log", cwd=node.folder)
+    client = Process([VARVE, "mount", node.address, directory, *options], f"{directory}.log", cwd=node.folder)
     client.wait_until("the mount", lambda: "node ready" in client.output() and os.path.ismount(directory))
     return client
 

@@ -629,6 +629,8 @@ def test_power_cuts_at_random_moments(folder, seed, series, duration):
                 node.kill()
             for worker in workers:
                 worker.result()
+        for tree in trees:
+            tree.abandon_log()
         cut()
         node.settings["files.checkpoint_interval"] = rng.choice(["100ms", "1s", "1h"])
         if rng.random() < 0.2 or number == cuts - 1:

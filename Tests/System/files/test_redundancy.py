@@ -11,6 +11,7 @@ import pytest
 
 from ..harness import free_port, get, run, wait
 from .files_node import DATA_LOST, ISSUES_FOUND, TRY_LATER, FilesNode, read, write
+from .packs import LARGE_STRIPES, UNPACKED, tear_chunk
 from .test_power import remote_mount
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -167,8 +168,8 @@ def test_writes_that_a_close_has_discarded_fail_the_next_sync_or_rename(folder, 
 
 
 def test_a_chunk_that_has_the_content_of_another_files_chunk_is_repaired(folder):
-    with start(folder, [None] * 3) as node:
-        store(node, 2, STRIPE)
+    with start(folder, [None] * 3, LARGE_STRIPES) as node:
+        store(node, 2, UNPACKED)
         shutil.copy(*node.chunks("d0"))
         node.files("repair")
         node.verify_and_stop()
@@ -179,7 +180,7 @@ def test_recover_reports_the_stripes_that_emptied_disks_lack(folder):
         store(node, 2)
         node.stop()
         for chunk in node.chunks("d[01]"):
-            os.unlink(chunk)
+            tear_chunk(chunk)
         shutil.rmtree(node.data)
         assert "has too few chunks" in node.recover(code=DATA_LOST)
 
@@ -194,11 +195,11 @@ def test_directories_of_one_file_system_are_counted_once(folder):
 
 
 def test_small_files_need_no_inodes_but_a_disk_without_inodes_is_full(folder):
-    with start(folder, ["size=32m,nr_inodes=1060"] * 3) as node:
-        assert 9000 < os.statvfs(folder / "mnt").f_favail < 3 * 32 * MIB / (2 * 4096)
+    with start(folder, ["size=192m,nr_inodes=1060"] * 3, LARGE_STRIPES) as node:
+        assert 54_000 < os.statvfs(folder / "mnt").f_favail < 3 * 192 * MIB / (2 * 4096)
         for number in range(100):
             write(folder / f"mnt/small{number}", randbytes(4096))
-        files = fill(node, STRIPE)
+        files = fill(node, UNPACKED)
         assert 0 < len(files) < 90
         wait("df", lambda: os.statvfs(folder / "mnt").f_favail <= 1 and node.statistics()["free_bytes"] == 0)
         assert spare_disks(node) == {1: 100 + len(files)}

@@ -1,6 +1,7 @@
 """The calls and commits that a small file takes, and what the saving must not change."""
 
 import contextlib
+import errno
 import fcntl
 import os
 import signal
@@ -10,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from ..cluster.harm import changed_syncs
 from ..harness import Process, run, wait
 from ..harness.disks import LoopDisk
 from .files_node import FilesNode, read, write
@@ -152,6 +154,94 @@ def test_writing_takes_one_call_and_one_commit(node):
     assert state(own / "calls/0") == UNPACKED
     assert os.stat(remote / "calls/0").st_ctime_ns == os.stat(own / "calls/0").st_ctime_ns
     assert_cost_of_untar(node, own, node.folder, writers=2)
+
+
+def test_a_write_and_its_fsync_take_one_call(node):
+    with open(write(node.folder / "remote/file", OLD), "r+b", 0) as file:
+
+        def poke(offset):
+            os.pwrite(file.fileno(), NEW, offset)
+            os.fsync(file.fileno())
+
+        assert cost(node, CALLS, poke, range(0, 20 * len(NEW), len(NEW))) == 1
+        assert read(node.folder / "own/file") == NEW * 20 + OLD[20 * len(NEW) :]
+
+
+def test_closed_files_that_are_written_behind_share_commits_and_are_found_by_others(folder):
+    with create_node(folder).start() as node, mount_remotely(node, "-o", "write_behind") as client:
+        own, remote, names = folder / "own", folder / "remote", [str(number) for number in range(100)]
+
+        def save_all(directory):
+            directory.mkdir()
+            for name in names:
+                unpack(directory / "temporary" if int(name) % 2 else directory / name)
+                if int(name) % 2:
+                    (directory / "temporary").rename(directory / name)
+            assert {path.name: state(path) for path in (own / directory.name).iterdir()} == dict.fromkeys(names, UNPACKED)
+
+        def unpack_all(directory):
+            directory.mkdir()
+            for name in names:
+                unpack(directory / name)
+            run(["sync", directory])
+
+        save_all(remote / "saved")
+        assert any(cost(node, COMMITS, unpack_all, [remote / f"tree-{attempt}"]) <= len(names) / 4 for attempt in range(5))
+        # An unmount stores the last files.
+        unpack(in_new_directory(remote, "last"))
+        client.stop()
+        assert state(own / "last/file") == UNPACKED
+        node.verify_and_stop()
+
+
+def test_a_photo_costs_each_disk_at_most_two_syncs(node):
+    log = node.folder / "syncs"
+
+    def syncs(number):
+        before = len(read(log))
+        write(node.folder / f"own/photo-{number}", os.urandom(3_000_000))
+        calls = read(log)[before:].decode()
+        return [calls.count(f"<{node.folder}/{disk}") for disk in node.settings["files.disks"]]
+
+    with changed_syncs(node, "delay_exit=1us", log):
+        # Checks of the disks add some syncs.
+        assert any(set(syncs(number)) <= {1, 2} for number in range(5))
+
+
+def extents(path):
+    """The ranges of a file that are no holes."""
+    found, offset = [], 0
+    with open(path, "rb", 0) as file:
+        while True:
+            try:
+                start = os.lseek(file.fileno(), offset, os.SEEK_DATA)
+            except OSError as error:
+                assert error.errno == errno.ENXIO
+                return found
+            offset = os.lseek(file.fileno(), start, os.SEEK_HOLE)
+            found.append((start, offset))
+
+
+def test_seeking_skips_holes_and_no_content(node):
+    own, remote, stripe = node.folder / "own", node.folder / "remote", 1 << 20
+    expected = [(2 * stripe, 4 * stripe), (9 * stripe, 10 * stripe)]
+    with open(remote / "sparse", "wb", 0) as file:
+        file.truncate(20 * stripe)
+        os.pwrite(file.fileno(), OLD, 3 * stripe - 5)
+        os.fsync(file.fileno())
+        os.pwrite(file.fileno(), NEW, 9 * stripe + 50_000)
+        assert extents(remote / "sparse") == expected
+    node.files("snapshot", "create", "s")
+    content = read(own / "sparse")
+    for path in (own / "sparse", remote / "sparse", remote / ".snapshots/s/sparse"):
+        assert extents(path) == expected
+        run(["cp", "--sparse=always", path, node.folder / "copy"])
+        assert read(node.folder / "copy") == content
+    with open(own / ".snapshots/s/sparse", "rb", 0) as file:
+        node.files("snapshot", "delete", "s")
+        with pytest.raises(OSError) as failure:
+            os.lseek(file.fileno(), 0, os.SEEK_DATA)
+        assert failure.value.errno == errno.ESTALE
 
 
 @pytest.mark.needs("loop")

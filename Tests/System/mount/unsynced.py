@@ -1,8 +1,10 @@
 """Random changes in a directory, and the states in which a power failure may leave it.
 
-The whole tree must be as it was at one moment since the last fsync.
+The whole tree must be as it was at one moment since the last fsync. A file that stays open, like a program's log,
+must have the beginning of its writes, at least up to its own last fsync.
 """
 
+import contextlib
 import os
 import random
 
@@ -25,7 +27,9 @@ class UnsyncedTree:
     def __init__(self, folder, seed):
         self.folder, self.rng, self.version = folder, random.Random(seed), 0
         self.files = {}
+        self.log, self.logged_blocks, self.synced_blocks = None, 0, 0
         os.makedirs(folder / "sub")
+        (folder / "log").touch()
         self.synced()
 
     def state(self):
@@ -52,11 +56,16 @@ class UnsyncedTree:
         assert self.state() in self.possible, f"{self.folder} has {self.state()} after {self.journal}"
         for name, file in self.files.items():
             assert (self.folder / name).stat().st_nlink == list(self.files.values()).count(file), name
+        log = (self.folder / "log").read_bytes()
+        count = len(log) // BLOCK
+        assert self.synced_blocks <= count <= self.logged_blocks, self.journal
+        assert log == b"".join(make_block(0, 0, index, 1) for index in range(count)), self.journal
+        self.logged_blocks = self.synced_blocks = count
         self.synced()
 
     def step(self):
         name, other = self.rng.sample(NAMES, 2)
-        operations = [self.overwrite, self.replace, self.replace]
+        operations = [self.overwrite, self.replace, self.replace, self.append_to_log]
         if name in self.files:
             operations += [self.write, self.write, self.rename, self.unlink, self.truncate, self.link]
         operation = self.sync if self.rng.random() < 0.02 else self.rng.choice(operations)
@@ -70,6 +79,24 @@ class UnsyncedTree:
         finally:
             os.close(descriptor)
         self.synced()
+
+    # The open file
+
+    def append_to_log(self, name, other):
+        self.log = self.log or open(self.folder / "log", "ab", 0)  # noqa: SIM115
+        self.logged_blocks += 1
+        assert self.log.write(make_block(0, 0, self.logged_blocks - 1, 1)) == BLOCK
+        if self.rng.random() < 0.2:
+            os.fsync(self.log.fileno())
+            self.synced_blocks = self.logged_blocks
+            self.synced()
+
+    def abandon_log(self):
+        """Closes the log after the end of its mount."""
+        if self.log:
+            with contextlib.suppress(OSError):
+                self.log.close()
+        self.log = None
 
     # Names
 

@@ -73,7 +73,7 @@ public final class ChunkHolder: Sendable {
     makeEntry = { [settings] configuration in
       let isStalled = LockedValue(false)
       let disk = try LocalChunkDisk(
-        configuration, of: settings, isInCluster: true, files: files, time: time, random: SystemRandom(),
+        configuration, of: settings, files: files, time: time, random: SystemRandom(),
         log: log
       ) { stalls in isStalled.withLock { $0 = stalls } }
       return Entry(configuration: configuration, disk: disk, fence: ChunkFence(epoch), isStalled: isStalled)
@@ -141,6 +141,7 @@ public final class ChunkHolder: Sendable {
       }
     case .check, .probe:
       reply.response.space = try await check(entry, for: marker, writes: request.operation == .probe)
+      reply.response.incarnation = entry.disk.incarnation
     default:
       // The node may have restarted with other disks since the leader's last check.
       if entry.verified.withLock({ $0 }) != marker { _ = try await check(entry, for: marker, writes: false) }
@@ -199,9 +200,17 @@ public final class ChunkHolder: Sendable {
       try await entry.fence.admit(request.token) { () throws(ChunkError) in try await disk.pack(chunks) }
     case .write where names.count == 1:
       guard let file = UUID(request.fileID) else { throw .invalid("a request has an invalid file ID") }
+      let incarnation = disk.incarnation
       try await entry.fence.admit(request.token) { () throws(ChunkError) in
         try await disk.write(content, as: names[0], of: file, .untilStalled)
       }
+      // A leader that knows another incarnation could not tell whether its next sync covers the chunk.
+      if request.incarnation == incarnation { break }
+      try await disk.sync(.untilStalled)
+      guard disk.incarnation == incarnation else { throw .holder("the disk has failed during a write") }
+    case .sync:
+      try await disk.sync(.untilStalled)
+      reply.response.incarnation = disk.incarnation
     case .delete:
       try await entry.fence.admit(request.token) { () throws(ChunkError) in try await disk.remove(names) }
     case .read where names.count == 1:
@@ -245,7 +254,9 @@ public final class ChunkHolder: Sendable {
   {
     do {
       let found = try await entry.notingFailure { () throws(ChunkError) in
-        try await entry.disk.check(for: marker, writes: writes)
+        let found = try await entry.disk.check(for: marker, writes: writes)
+        if writes { try await entry.disk.markAsHeld() }
+        return found
       }
       entry.verified.withLock { $0 = marker }
       entry.failure.withLock { $0 = nil }
@@ -256,7 +267,7 @@ public final class ChunkHolder: Sendable {
       if let inodes = found.availableInodes { space.availableInodes = inodes }
       return space
     } catch {
-      // No write waits for a sync, so the disk can be released for unmounting at once.
+      // The disk can be released for unmounting at once, since its new incarnation shows the loss of unsynced chunks.
       entry.verified.withLock { $0 = nil }
       entry.disk.close()
       throw error

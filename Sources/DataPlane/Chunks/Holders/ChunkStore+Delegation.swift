@@ -3,16 +3,16 @@ import Protobuf
 public import Runtime
 
 extension ChunkStore {
-  /// Places a whole stripe, and makes the node that holds its content write the chunks. The chunks are
-  /// durable when the call returns.
+  /// Places a whole stripe, and makes the node that holds its content write the chunks.
   ///
   /// There is only one attempt, with full parity. After an error the version must never be used again, since
   /// its chunks may still arrive.
   ///
   /// - Parameter writer: returns the result of `StripeLocation.write` on that node.
   public func write(_ new: NewStripe, by writer: (StripeLocation) async throws -> UInt32) async throws
-    -> StoredStripe
+    -> UnsyncedStripe
   {
+    let epoch = syncs.epoch
     var stripe = try place(new, contentBytes: new.coding.stripeBytes)
     let targets = state.withLock { state in
       stripe.disks.map { $0.flatMap { state.disks[$0] as? RemoteChunkDisk } }
@@ -25,6 +25,7 @@ extension ChunkStore {
       chunk.request = ChunkRequest(.write, on: disk.marker, [stripe.fileName(ofChunk: index)])
       chunk.holder = holder.id
       chunk.request.fileID = location.fileID
+      chunk.request.incarnation = disk.incarnation
       chunk.request.epoch = holder.token.epoch
       chunk.request.session = holder.token.session
       location.chunks.append(chunk)
@@ -32,7 +33,7 @@ extension ChunkStore {
     do {
       stripe.checksum = try await writer(location)
       try requireNodes(FailureDomains(disks) { stripe.disks.contains($0.number) }.nodes)
-      return stripe
+      return UnsyncedStripe(stripe: stripe, epoch: epoch, round: syncs.add(stripe.disks.compactMap(\.self)))
     } catch {
       for disk in targets { disk?.holder?.giveUpChanges() }
       await remove([stripe])
@@ -46,7 +47,7 @@ extension StripeLocation {
   /// The time after which a node gives up a write that the leader has delegated to it.
   public static let writeTimeout = Duration.seconds(8)
 
-  /// Encodes the content, and returns its checksum when all chunks are durable.
+  /// Encodes the content, and returns its checksum when all chunks are written.
   public func write(_ content: ByteBuffer, on pool: BlockingPool, through transports: Transports) async throws
     -> UInt32
   {

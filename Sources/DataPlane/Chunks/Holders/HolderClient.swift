@@ -114,8 +114,11 @@ public final class HolderClient: Sendable {
     var request = request
     request.epoch = epoch
     request.contentBytes = UInt32(content.reduce(0) { $0 + $1.count })
-    let cost = ChunkProtocol.cost(of: request)
-    do { try await budget.acquire(cost) } catch { throw .notRun(.cancelled) }
+    let cost = request.operation == .sync ? 0 : ChunkProtocol.cost(of: request)
+    // A sync serves many writers, so it neither waits for other requests nor fails with its task.
+    if cost > 0 {
+      do { try await budget.acquire(cost) } catch { throw .notRun(.cancelled) }
+    }
     bytesInFlight.withLock { $0 += cost }
     defer {
       bytesInFlight.withLock { $0 -= cost }

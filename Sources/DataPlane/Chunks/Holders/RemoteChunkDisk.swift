@@ -17,15 +17,21 @@ public struct HeldDisk: Sendable {
   }
 }
 
-/// A disk of a `ChunkHolder`. A chunk is durable when its write returns.
+/// A disk of a `ChunkHolder`.
+///
+/// The holder may lose power while the leader runs on. So each write names the incarnation of the disk that
+/// the leader knows, and any response with another incarnation counts as the loss of all unsynced chunks.
 final class RemoteChunkDisk: ChunkDisk {
   let holder: HolderClient?
   let marker: DiskMarker
   private let number: DiskNumber
   private let lastDevice = LockedValue<UInt64?>(nil)
+  private let lastIncarnation = LockedValue<UInt64>(0)
+  private let syncs: SyncRounds
   private let onStall: @Sendable () -> Void
 
-  init(_ disk: HeldDisk, onStall: @escaping @Sendable () -> Void) {
+  init(_ disk: HeldDisk, syncs: SyncRounds, onStall: @escaping @Sendable () -> Void) {
+    self.syncs = syncs
     holder = disk.holder
     marker = disk.marker
     number = disk.configuration.number
@@ -35,6 +41,18 @@ final class RemoteChunkDisk: ChunkDisk {
   var isBusy: Bool { holder?.isBusy ?? false }
 
   var device: UInt64? { lastDevice.withLock { $0 } }
+
+  var incarnation: UInt64 { lastIncarnation.withLock { $0 } }
+
+  private func noteIncarnation(in response: ChunkResponse) {
+    // The loss is recorded under the lock, so that no sync succeeds in the new incarnation before that.
+    lastIncarnation.withLock { last in
+      if last != 0 && last != response.incarnation {
+        syncs.recordLoss(on: number, reason: "the disk or its node has restarted")
+      }
+      last = response.incarnation
+    }
+  }
 
   private func call(
     _ request: ChunkRequest, content: [ByteBuffer] = [], _ patience: Patience = .untilStalled
@@ -55,7 +73,9 @@ final class RemoteChunkDisk: ChunkDisk {
   }
 
   func check(writes: Bool) async throws(ChunkError) -> StorageSpace {
-    let space = try await call(ChunkRequest(writes ? .probe : .check, on: marker)).response.space
+    let response = try await call(ChunkRequest(writes ? .probe : .check, on: marker)).response
+    noteIncarnation(in: response)
+    let space = response.space
     lastDevice.withLock { $0 = space.device }
     // The size is capped, so that the sum over all disks cannot overflow.
     let total = min(space.totalBytes, 1 << 50)
@@ -77,7 +97,17 @@ final class RemoteChunkDisk: ChunkDisk {
   ) async throws(ChunkError) {
     var request = ChunkRequest(.write, on: marker, [name])
     request.fileID = fileID.text()
+    request.incarnation = incarnation
     _ = try await call(request, content: pieces, patience)
+  }
+
+  func sync(_ patience: Patience) async throws(ChunkError) {
+    // Without an incarnation, each write was synced at once.
+    if incarnation == 0 { return }
+    guard holder?.isOffline == false else {
+      throw .disk(.offline(number, reason: "its node does not respond"))
+    }
+    noteIncarnation(in: try await call(ChunkRequest(.sync, on: marker), patience).response)
   }
 
   func pack(_ chunks: [SmallChunk]) async throws(ChunkError) {
@@ -111,12 +141,8 @@ final class RemoteChunkDisk: ChunkDisk {
   func examine(_ chunks: [ChunkProbe], _ depth: CheckDepth, _ patience: Patience) async throws(ChunkError)
     -> [Result<ExaminedChunk, ChunkError>]
   {
-    var results: [Result<ExaminedChunk, ChunkError>] = []
-    for chunk in chunks {
-      results.append(
-        await Result { () async throws(ChunkError) in try await examine(chunk, depth, patience) })
+    await concurrently(chunks) { [self] chunk throws(ChunkError) in try await examine(chunk, depth, patience)
     }
-    return results
   }
 
   private func examine(_ chunk: ChunkProbe, _ depth: CheckDepth, _ patience: Patience)
@@ -196,7 +222,6 @@ extension ChunkStore {
   ///
   /// - Parameter nodesMinimum: see `PlacementPolicy.nodesMinimum`.
   public func setDisks(_ held: [HeldDisk], nodesMinimum: Int) async {
-    precondition(isInCluster, "a single node has only local disks")
     let added = state.withLock { state in
       state.strategy.policy.nodesMinimum = nodesMinimum
       state.monitor.setDisks(held.map(\.configuration))
@@ -207,7 +232,10 @@ extension ChunkStore {
         if let known = former[number] as? RemoteChunkDisk, known.holder === disk.holder {
           state.disks[number] = known
         } else {
-          state.disks[number] = RemoteChunkDisk(disk) { [weak self] in self?.recordStall(of: number, true) }
+          if former[number] != nil { syncs.recordLoss(on: number, reason: "another node has the disk now") }
+          state.disks[number] = RemoteChunkDisk(disk, syncs: syncs) { [weak self] in
+            self?.recordStall(of: number, true)
+          }
           added.append(number)
         }
       }

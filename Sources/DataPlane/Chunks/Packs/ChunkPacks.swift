@@ -3,7 +3,7 @@ import Disk
 import Observability
 import Runtime
 
-/// The small chunks of one disk, in files that are only appended to. docs/internals/packs.md has the rules.
+/// The packed chunks of one disk, in files that are only appended to. docs/internals/packs.md has the rules.
 /// All calls block, except where they say otherwise.
 ///
 /// Every call opens a pack by its path, as it would a chunk's own file. So a disk that was unmounted or
@@ -17,6 +17,8 @@ final class ChunkPacks: Sendable {
     /// False while `maintain` would find nothing to do.
     var needsMaintenance = false
     var damagedLocators: Set<FilePath> = []
+    /// The last pack whose entry in the directory was synced by `append`.
+    var lastNamed: Pack?
   }
 
   /// Keeps a pack open from one read to the next, for the length of one call of the disk.
@@ -40,13 +42,15 @@ final class ChunkPacks: Sendable {
   let root: FilePath
   let directory: FilePath
   let files: any FileSystem
-  /// The files that wait for the next sync, or nil if each write has to be durable at once.
-  let unsynced: UnsyncedFiles?
+  /// The files that wait for the next sync of the disk.
+  let unsynced: UnsyncedFiles
   /// True if a read must not rewrite a damaged record.
   private let isReadOnly: Bool
   /// The in-memory state. Its lock is never held during a system call, so that a hung write cannot block
   /// reads.
   let state = LockedValue(State())
+  private let windows = LockedValue(
+    BoundedCache<LocatorWindow.Key, LocatorWindow>(capacity: 2 * FolderHash.topDirectories))
   /// Held during each change of the files.
   private let writer = LockedValue(Work())
   /// The number of chunks in sealed packs at which their places move from memory to a locator.
@@ -56,7 +60,7 @@ final class ChunkPacks: Sendable {
   let log: Logger
 
   init(
-    onDisk root: FilePath, files: any FileSystem, unsynced: UnsyncedFiles?, isReadOnly: Bool = false,
+    onDisk root: FilePath, files: any FileSystem, unsynced: UnsyncedFiles, isReadOnly: Bool = false,
     locatorChunksMinimum: Int = 8192, time: any TimeSource,
     random: any RandomSource, log: Logger
   ) {
@@ -198,7 +202,8 @@ final class ChunkPacks: Sendable {
     // A power failure cannot leave this much data without a single intact record. Such a file may have been
     // renamed, which changes its salt.
     let isUnknown =
-      entries.isEmpty && content.withReadableBytes { $0.count { $0 != 0 } } > 2 * Pack.chunkBytesMaximum
+      entries.isEmpty && content.withReadableBytes { $0.count { $0 != 0 } } > 2 * Pack.smallChunkBytesMaximum
+      && !pack.beginsWithRecord(content)
     return (entries, isWhole && !isUnknown ? .closed : .damaged, length)
   }
 
@@ -263,6 +268,15 @@ final class ChunkPacks: Sendable {
     }
   }
 
+  /// Passes the pack that has a chunk to `body`, with the range of the chunk. Returns nil if the chunk is in no pack.
+  func withPlace<Output>(of name: ChunkFileName, _ body: (File, Range<Int>) throws(FileError) -> Output)
+    throws(FileError) -> Output?
+  {
+    try withRecord(of: name, Reader()) { file, _, entry throws(FileError) in
+      try body(file, entry.end - entry.chunkBytes..<entry.end)
+    }
+  }
+
   /// Returns the path of the pack that has a chunk, if any does.
   func path(of name: ChunkFileName) throws(FileError) -> FilePath? {
     guard let name = PackedName(name) else { return nil }
@@ -318,26 +332,18 @@ final class ChunkPacks: Sendable {
     }
   }
 
-  /// Adds a chunk, replacing any chunk with its name, and returns whether it replaced a chunk.
+  /// Adds a chunk, replacing any chunk with its name, and returns whether it replaced a chunk. The chunk is
+  /// durable after the next sync of the disk.
   func write(_ chunk: PackedChunk) throws(FileError) -> Bool {
-    let (file, replaces) = try withWriter { _ throws(FileError) in
+    try withWriter { _ throws(FileError) in
       let former = try records(of: [chunk.name...chunk.name])
-      let replaces = !former.isEmpty
+      let start = state.withLock { $0.table.open?.usage.bytes } ?? 0
       let file = try append([chunk], replacing: former, syncs: false)
-      if replaces { try storeRemovals() }
-      return (file, replaces)
+      try unsynced.add(
+        chunksIn: file, from: start, count: chunk.bytes.count, newIn: start == 0 ? [directory] : [])
+      if !former.isEmpty { try storeRemovals() }
+      return !former.isEmpty
     }
-    if let unsynced {
-      try unsynced.add(file, at: file.path)
-      return replaces
-    }
-    // The sync runs without the lock, so that concurrent writers share it.
-    do { try file.syncData() } catch {
-      closeOpenPack()
-      throw error
-    }
-    try file.close()
-    return replaces
   }
 
   /// Appends chunks to the open pack. Call it within `withWriter`. After an error, the chunks' former records
@@ -345,7 +351,7 @@ final class ChunkPacks: Sendable {
   func append(_ chunks: [PackedChunk], replacing former: [PackRecord], syncs: Bool) throws(FileError) -> File
   {
     let (id, pack, start) = try openPack()
-    var bytes = ByteBuffer()
+    var bytes = ByteBuffer(capacity: chunks.reduce(0) { $0 + Pack.recordHeaderBytes + $1.bytes.count })
     var entries = [PackEntry]()
     for chunk in chunks {
       entries.append(PackEntry(name: chunk.name, offset: start + bytes.count, chunkBytes: chunk.bytes.count))
@@ -358,19 +364,30 @@ final class ChunkPacks: Sendable {
     }
     do {
       try file.write(bytes, at: start)
-      if syncs { try file.syncData() }
+      if syncs {
+        try file.syncData()
+        try syncName(of: pack)
+      }
     } catch {
       // The first error is the one to report. A pack whose end is in doubt takes no further chunks.
       if (try? file.truncate(to: start)) == nil || !error.isOutOfSpace { closeOpenPack() }
       throw error
     }
-    state.withLock { state in
+    let count = state.withLock { state in
       state.table.remove(former)
       for entry in entries { state.table.insert(entry, in: id) }
       state.table.packs[id]?.bytes = start + bytes.count
+      return state.table.packs[id]?.chunksInMemory ?? 0
     }
-    if start + bytes.count >= Pack.bytesGoal { closeOpenPack() }
+    if start + bytes.count >= Pack.bytesGoal || count >= Pack.chunksGoal { closeOpenPack() }
     return file
+  }
+
+  private func syncName(of pack: Pack) throws(FileError) {
+    if state.withLock({ $0.lastNamed }) == pack { return }
+    try files.syncDirectory(directory)
+    try files.syncDirectory(root)
+    state.withLock { $0.lastNamed = pack }
   }
 
   private func openPack() throws(FileError) -> (id: PackTable.ID, pack: Pack, end: Int) {
@@ -380,6 +397,7 @@ final class ChunkPacks: Sendable {
     // A disk that was emptied must fail, so that its chunks are written again.
     if try !files.exists(directory), try files.hasTopDirectories(in: root) {
       try files.createDirectory(directory)
+      unsynced.includeAll()
       try keepReserve()
     }
     let salt = UInt32(truncatingIfNeeded: random.next())
@@ -391,8 +409,6 @@ final class ChunkPacks: Sendable {
     }
     do {
       try files.open(directory / pack.fileName, [.write, .create, .exclusive]).close()
-      try files.syncDirectory(directory)
-      try files.syncDirectory(root)
     } catch {
       change { $0.packs[id] = nil }
       throw error
@@ -424,11 +440,7 @@ final class ChunkPacks: Sendable {
         let file = try files.open(directory / usage.pack.removalsName, [.write, .create])
         let end = try file.status().bytes / Pack.removalBytes * Pack.removalBytes
         try file.write(usage.pack.removals(of: usage.removals, leaving: usage.liveBytes), at: end)
-        if let unsynced {
-          try unsynced.add(file, at: file.path, newIn: end == 0 ? [directory] : [])
-        } else {
-          try file.close()
-        }
+        try unsynced.add(file, newIn: end == 0 ? [directory] : [])
         change { $0.packs[id]?.removals = [] }
       } catch {
         if error.isNotFound { return invalidate() }
@@ -485,12 +497,10 @@ extension ChunkPacks {
     throws(FileError) -> [PackRecord]
   {
     var candidates: [PackTable.ID: [PackEntry]] = [:]
-    for locator in locators where locator.pages > 0 && names.contains(where: locator.mayHave) {
-      try withFile(of: locator) { file throws(FileError) in
-        for range in names where locator.mayHave(range) {
-          for row in try locator.rows(of: range, in: file, progress) {
-            if let id = locator.members[row.target].id { candidates[id, default: []].append(row.entry) }
-          }
+    for locator in locators where locator.pages > 0 {
+      for range in names where locator.mayHave(range) {
+        for row in try rows(of: range, in: locator, progress) {
+          if let id = locator.members[row.target].id { candidates[id, default: []].append(row.entry) }
         }
       }
     }
@@ -500,6 +510,24 @@ extension ChunkPacks {
       progress()
     }
     return found
+  }
+
+  private func rows(of names: ClosedRange<PackedName>, in locator: PackLocator, _ progress: () -> Void)
+    throws(FileError) -> [PackLocator.Row]
+  {
+    let name = names.lowerBound
+    guard name == names.upperBound else {
+      return try withFile(of: locator) { file throws(FileError) in
+        try locator.rows(of: names, in: file, progress)
+      }
+    }
+    let key = LocatorWindow.Key(locator: locator.name, topDirectory: name.topDirectory)
+    if let rows = windows.withLock({ $0[key] })?.rows(of: name) { return rows }
+    let window = try withFile(of: locator) { file throws(FileError) in
+      try locator.window(from: name, in: file, progress)
+    }
+    windows.withLock { $0[key] = window }
+    return window.rows.filter { $0.entry.name == name }
   }
 
   private func withoutRemoved(_ entries: [PackEntry], of id: PackTable.ID) throws(FileError) -> [PackRecord] {
@@ -853,10 +881,7 @@ extension ChunkPacks {
     }
   }
 
-  func remove(file path: FilePath) throws(FileError) {
-    if try unsynced?.remove(path, in: files) != nil { return }
-    _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) }
-  }
+  func remove(file path: FilePath) throws(FileError) { try unsynced.remove(path, in: files) }
 
   private func usingReserve(_ write: () throws(FileError) -> Void) throws(FileError) {
     do { return try write() } catch {

@@ -137,17 +137,28 @@ struct PackEntry: Hashable, Sendable {
 struct Pack: Hashable, Comparable, Sendable {
   /// A pack takes no further chunks from this length on.
   static let bytesGoal = 64 << 20
+  /// A pack also ends with this many chunks, since a start has to scan the pack that was open.
+  static let chunksGoal = 16_384
   static let bytesMaximum = bytesGoal + (8 << 20)
   /// The maximum size of one append, which may begin just before `bytesGoal`.
   static let appendBytesMaximum = 4 << 20
-  /// The largest chunk in a pack: 64 KiB of data with the longest header.
-  static let chunkBytesMaximum = (64 << 10) + ChunkHeader.bytesMaximum
+  /// The largest chunk in a pack: 1 MiB of data with the longest header.
+  static let chunkBytesMaximum = (1 << 20) + ChunkHeader.bytesMaximum
+  static let smallChunkBytesMaximum = (64 << 10) + ChunkHeader.bytesMaximum
+  /// The stripes at the beginning of a file whose chunks are packed even if they are not small.
+  private static let leadingStripes = 16
   static let recordHeaderBytes = 55
   static let removalBytes = 12
 
   /// The bytes `VPK1` in little-endian order.
   private static let magic: UInt32 = 0x314B_5056
   static let indexEntryBytes = PackedName.byteCount + 8
+
+  /// True if a chunk belongs into a pack, where it shares the sync with the other chunks of its commit. The bulk of a large file gets
+  /// files of its own, so that the number of packs does not grow with it, and its space is freed without copying.
+  static func takes(chunkOf bytes: Int, inStripe index: UInt64) -> Bool {
+    bytes <= (index < leadingStripes ? chunkBytesMaximum : smallChunkBytesMaximum)
+  }
 
   /// Later packs have higher numbers.
   let number: UInt64
@@ -229,6 +240,12 @@ struct Pack: Hashable, Comparable, Sendable {
       }
       return entries
     }
+  }
+
+  /// True if a pack begins with the intact header of one of its own records, whose chunk may be torn.
+  func beginsWithRecord(_ content: ByteBuffer) -> Bool {
+    content.count >= Self.recordHeaderBytes
+      && content.withReadableBytes { isIntact($0, 0..<Self.recordHeaderBytes) }
   }
 
   private func record(in bytes: UnsafeRawBufferPointer, at offset: Int) -> PackEntry? {

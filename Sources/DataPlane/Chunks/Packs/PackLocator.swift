@@ -160,15 +160,53 @@ struct PackLocator: Sendable {
   }
 
   /// Returns the rows of the leaves that have one of the names.
-  func rows(of names: ClosedRange<PackedName>, below page: Int? = nil, in file: File, _ progress: () -> Void)
-    throws(FileError) -> [Row]
-  {
+  ///
+  /// - Parameter isEnough: lets the search end after any leaf.
+  func rows(
+    of names: ClosedRange<PackedName>, below page: Int? = nil, in file: File, _ progress: () -> Void,
+    until isEnough: ([Row]) -> Bool = { _ in false }
+  ) throws(FileError) -> [Row] {
     let (rows, isLeaf) = try read(page: page ?? pages - 1, in: file, names: names)
     progress()
     if isLeaf { return rows }
     var found: [Row] = []
-    for row in rows { found += try self.rows(of: names, below: row.target, in: file, progress) }
+    for row in rows where !isEnough(found) {
+      found += try self.rows(of: names, below: row.target, in: file, progress, until: isEnough)
+    }
     return found
+  }
+
+  /// Returns all rows of a name, and the next rows of its top directory.
+  func window(from name: PackedName, in file: File, _ progress: () -> Void) throws(FileError) -> LocatorWindow
+  {
+    func end(of rows: [Row]) -> Int? {
+      rows.indices.dropFirst(LocatorWindow.rowsGoal).first { rows[$0].entry.name != rows[$0 - 1].entry.name }
+    }
+    let last = PackedName.all(inTopDirectory: Int(name.topDirectory)).upperBound
+    let found = try rows(of: name...last, in: file, progress) { end(of: $0) != nil }
+    guard let end = end(of: found) else { return LocatorWindow(names: name...last, rows: found) }
+    return LocatorWindow(names: name...found[end - 1].entry.name, rows: Array(found[..<end]))
+  }
+}
+
+/// Consecutive rows of a locator. Checks and repairs ask for chunks in about the order of their versions, so
+/// one window for each top directory spares them most reads of pages. A locator never changes, so a window
+/// is never outdated.
+struct LocatorWindow: Sendable {
+  struct Key: Hashable {
+    let locator: Pack
+    let topDirectory: UInt16
+  }
+
+  static let rowsGoal = 16
+
+  /// The locator has no other rows with these names.
+  let names: ClosedRange<PackedName>
+  let rows: [PackLocator.Row]
+
+  /// Returns nil if the window does not cover the name.
+  func rows(of name: PackedName) -> [PackLocator.Row]? {
+    names.contains(name) ? rows.filter { $0.entry.name == name } : nil
   }
 }
 

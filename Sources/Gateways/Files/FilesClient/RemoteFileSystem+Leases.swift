@@ -47,30 +47,58 @@ extension RemoteFileSystem: DirectoryLeasing {
     -> OpenedFile
   {
     try await perform { attempt throws(CallError) in
-      // A held file is open for writing, so the loss of a lock fails it like any other such file.
-      let leased = self.leased.withLock { $0 }
-      if leased.lockLosses != self.files.lockLosses || file.inode.rawValue < leased.firstNumber {
-        throw .failed(OpenFiles.lostLock)
-      }
-      var request = Wormfs_CreateRequest()
-      request.parent = file.directory.rawValue
-      request.name = file.name
+      var request = try self.request(for: file, content: content, attempt)
       request.openFlags = mode.flags
-      request.mode = file.node.mode
-      request.maskedBits = file.node.maskedBits
       request.request = attempt.request
-      request.ino = file.inode.rawValue
-      request.crtime = Wormfs_Time(file.created)
-      request.change = Wormfs_SetAttrRequest(file.change)
-      request.content = content
-      if let caller = attempt.caller(file.caller) { request.caller = caller }
       let response = try await attempt.session.call(Methods.create, request)
-      self.unsynced.note([file.directory], changesContent: false, in: attempt.session)
-      self.unsynced.note([file.inode], changesContent: !content.isEmpty, in: attempt.session)
+      self.noteStored(file, content: content, in: attempt.session)
       return self.opened(
         try attempt.session.received(response.attr), mode.subtracting(.truncate), formerSize: 0, file.caller,
         response.handle, attempt.session)
     }
+  }
+
+  public func store(closed files: [ClosedFile]) async throws(FileOperationError) -> Bool {
+    try await perform { attempt throws(CallError) in
+      do throws(CallError) {
+        var request = Wormfs_CreateFilesRequest()
+        for file in files {
+          request.files.append(try self.request(for: file.new, content: file.content, attempt))
+        }
+        _ = try await attempt.session.call(Methods.createFiles, request)
+      } catch {
+        guard case .failed = error else { throw error }
+        return false
+      }
+      for file in files { self.noteStored(file.new, content: file.content, in: attempt.session) }
+      return true
+    }
+  }
+
+  private func request(for file: NewFile, content: ByteBuffer, _ attempt: Attempt) throws(CallError)
+    -> Wormfs_CreateRequest
+  {
+    // A held file is open for writing, so the loss of a lock fails it like any other such file.
+    let leased = leased.withLock { $0 }
+    if leased.lockLosses != files.lockLosses || file.inode.rawValue < leased.firstNumber {
+      throw .failed(OpenFiles.lostLock)
+    }
+    var request = Wormfs_CreateRequest()
+    request.parent = file.directory.rawValue
+    request.name = file.name
+    request.mode = file.node.mode
+    request.maskedBits = file.node.maskedBits
+    request.ino = file.inode.rawValue
+    request.crtime = Wormfs_Time(file.created)
+    request.change = Wormfs_SetAttrRequest(file.change)
+    request.content = content
+    if let caller = attempt.caller(file.caller) { request.caller = caller }
+    return request
+  }
+
+  private func noteStored(_ file: NewFile, content: ByteBuffer, in session: NodeSession) {
+    unsynced.note([file.directory], changesContent: false, in: session)
+    unsynced.note([file.inode], changesContent: !content.isEmpty, in: session)
   }
 
   public func closeLazily(_ handle: FileHandle) async throws(FileOperationError) {

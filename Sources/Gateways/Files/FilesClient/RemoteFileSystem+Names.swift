@@ -282,7 +282,13 @@ extension RemoteFileSystem {
   )
     async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
   {
-    try await perform { attempt throws(CallError) in
+    // The kernel asks for the next page until a page is empty.
+    if let end = listingEnd.withLock({ $0.take() }), end.directory == directory, end.cookie == cookie,
+      SystemTime().monotonic < end.expiry
+    {
+      return []
+    }
+    return try await perform { attempt throws(CallError) in
       var request = Wormfs_ReadDirRequest()
       request.ino = directory.rawValue
       request.cursor = DirectoryCursor.bytes(cookie)
@@ -291,6 +297,11 @@ extension RemoteFileSystem {
       request.keepsAtime = keepsAccessTime
       request.set(caller, attempt)
       let response = try await attempt.session.call(Methods.readDir, request)
+      if self.configuration.combinesCalls, response.end,
+        let last = response.entries.last.flatMap({ DirectoryCursor.cookie($0.cursor) })
+      {
+        self.listingEnd.withLock { $0 = (directory, last, SystemTime().monotonic.advanced(by: .seconds(1))) }
+      }
       return try response.entries.map { entry throws(CallError) in
         guard let cookie = DirectoryCursor.cookie(entry.cursor) else {
           throw .failed(FileOperationError(.inputOutput, "the node sent an invalid cursor"))

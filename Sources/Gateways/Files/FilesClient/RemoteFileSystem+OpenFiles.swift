@@ -122,6 +122,19 @@ extension RemoteFileSystem {
     }
   }
 
+  public func seek(_ handle: FileHandle, from offset: UInt64, toHole: Bool) async throws(FileOperationError)
+    -> UInt64
+  {
+    let file = try files.file(handle)
+    return try await perform { attempt throws(CallError) in
+      var request = Wormfs_SeekRequest()
+      request.handle = try await self.files.handle(of: file, in: attempt.session)
+      request.offset = offset
+      request.findsHole = toHole
+      return try await attempt.session.call(Methods.seek, request).offset
+    }
+  }
+
   // MARK: Writing
 
   public func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64)
@@ -146,8 +159,10 @@ extension RemoteFileSystem {
     }
   }
 
-  func write(_ bytes: ByteBuffer, to file: RemoteFile, at offset: UInt64)
-    async throws(FileOperationError)
+  /// - Returns: true if the node has also synced the file, as `syncs` asks it to.
+  @discardableResult
+  func write(_ bytes: ByteBuffer, to file: RemoteFile, at offset: UInt64, syncs: Bool = false)
+    async throws(FileOperationError) -> Bool
   {
     // If the response to an overwrite gets lost, the version tells the client's earlier writes from those of others.
     if offset < file.end && file.isVersionOutdated { files.noteVersion(try await attributes(of: file.inode)) }
@@ -157,9 +172,11 @@ extension RemoteFileSystem {
     let continues = offset == end && file.hasWrites
     // Kept before the node has it, so that it is not taken for the content of another client.
     let write = file.keep(bytes, at: offset, formerSize: end, doneIn: nil)
+    let changes = unsynced.lastNumber
     do throws(FileOperationError) {
-      try await perform { attempt throws(CallError) in
+      return try await perform { attempt throws(CallError) in
         var request = Wormfs_WriteRequest()
+        request.syncs = syncs
         request.handle = try await self.files.handle(of: file, in: attempt.session)
         request.offset = offset
         request.data = bytes
@@ -168,9 +185,11 @@ extension RemoteFileSystem {
         try file.checkWritable()
         try self.unsynced.reportIncomplete(file.inode)
         var attributes: Wormfs_Attr?
+        var isSynced = false
         if try await self.needsWrite(bytes, to: file, at: offset, before: (version, end), attempt) {
           let response = try await attempt.session.call(Methods.write, request)
           if !continues { attributes = response.attr }
+          isSynced = response.synced
         }
         file.finish(write, attributes)
         if let attributes { self.files.noteVersion(try attempt.session.received(attributes)) }
@@ -179,6 +198,10 @@ extension RemoteFileSystem {
           file.resume(write)
           throw .lateResponse
         }
+        guard isSynced else { return false }
+        try await self.unsynced.noteSync(through: changes, in: attempt.session)
+        file.drop { $0 == write }
+        return true
       }
     } catch {
       file.drop { $0 == write }
@@ -305,7 +328,9 @@ extension RemoteFileSystem {
 
   public func sync(_ handle: FileHandle) async throws(FileOperationError) {
     let file = try files.file(handle)
-    try await store(file, syncs: true)
+    let isSynced = try await syncWithHeldWrite(file)
+    try await settleWrites()
+    if !isSynced || file.hasWrites { try await store(file, syncs: true) }
     try file.reportLoss()
     try unsynced.reportLoss(of: file.inode, isDirectory: false)
   }

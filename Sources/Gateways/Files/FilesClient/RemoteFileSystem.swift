@@ -81,6 +81,9 @@ public final class RemoteFileSystem: FileOperations {
   /// By event loop.
   private let contentConnections: [ContentConnections]
   let runs = LockedValue<[InodeNumber: WriteRun]>([:])
+  let heldWrite = HeldWrite()
+  /// The end of the directory that the last call has listed to its end.
+  let listingEnd = LockedValue<(directory: InodeNumber, cookie: UInt64, expiry: MonotonicInstant)?>(nil)
   /// The count of lost locks at the last lease, and the first inode number that was reserved with this count.
   let leased = LockedValue((lockLosses: 0, firstNumber: UInt64(0)))
   let files: OpenFiles
@@ -525,7 +528,9 @@ extension RemoteFileSystem {
   func gather(_ bytes: ByteBuffer, to file: RemoteFile, at offset: UInt64) async throws(FileOperationError)
     -> Bool
   {
-    guard configuration.combinesCalls, file.lastSession.offersDirectReads else { return false }
+    guard configuration.combinesCalls else { return false }
+    if try await hold(bytes, for: file, at: offset) { return true }
+    guard file.lastSession.offersDirectReads else { return false }
     let fits =
       (1...Self.partBytes).contains(bytes.count) && !file.mode.contains(.append) && !file.hasFailed
       && (try? file.checkWritable()) != nil
@@ -545,6 +550,7 @@ extension RemoteFileSystem {
   }
 
   public func settleWrites() async throws(FileOperationError) {
+    try await sendHeldWrite()
     for (inode, run) in runs.withLock({ $0 }) {
       run.end()
       while try await sendNext(of: run) {}
@@ -563,15 +569,19 @@ extension RemoteFileSystem {
     group.next().spawn { [self] in
       defer { run.sending.release() }
       do throws(FileOperationError) { try await send(parts, to: run.file) } catch {
-        // The writes have returned, so nothing that follows them may succeed.
-        logger.error(
-          "gathered writes failed; writing to the file fails until it is opened again",
-          ["inode": .describing(run.file.inode), "cause": .error(error)])
-        run.file.discard(error)
-        unsynced.noteIncomplete(run.file.inode)
+        noteFailure(ofReturnedWritesTo: run.file, error)
       }
     }
     return true
+  }
+
+  /// Makes everything fail that follows writes which have returned, and have then failed.
+  func noteFailure(ofReturnedWritesTo file: RemoteFile, _ error: FileOperationError) {
+    logger.error(
+      "gathered writes failed; writing to the file fails until it is opened again",
+      ["inode": .describing(file.inode), "cause": .error(error)])
+    file.discard(error)
+    unsynced.noteIncomplete(file.inode)
   }
 
   private func send(_ parts: [Repetition.Part], to file: RemoteFile) async throws(FileOperationError) {

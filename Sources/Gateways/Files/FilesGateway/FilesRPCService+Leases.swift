@@ -43,23 +43,50 @@ extension FilesRPCService {
     }
   }
 
+  public func createFiles(_ request: Wormfs_CreateFilesRequest, _ call: GRPCCall) async throws(GRPCStatus)
+    -> Wormfs_Empty
+  {
+    try await respond(to: call, .changing) { client throws(FileOperationError) in
+      var files: [ClosedFile] = []
+      for file in request.files.prefix(ClosedFile.batchMaximum.files + 1) {
+        files.append(
+          ClosedFile(try await newFile(file, as: try client.caller(of: file), client), content: file.content))
+      }
+      guard try await client.leasing().store(closed: files) else {
+        throw FileOperationError(.invalid, "the files cannot be created together")
+      }
+      return Wormfs_Empty()
+    }
+  }
+
   func store(_ request: Wormfs_CreateRequest, _ mode: OpenMode, as caller: Caller, _ client: Client)
     async throws(FileOperationError) -> OpenedFile
   {
-    guard let files = client.session.leasing, let change = AttributeChange(request.change),
-      let created = Timestamp(request.crtime)
-    else {
-      throw FileOperationError(.invalid, "no name of the client, unknown attributes, or a time out of range")
+    try await client.leasing().store(
+      try await newFile(request, as: caller, client), content: request.content, mode)
+  }
+
+  private func newFile(_ request: Wormfs_CreateRequest, as caller: Caller, _ client: Client)
+    async throws(FileOperationError) -> NewFile
+  {
+    guard let change = AttributeChange(request.change), let created = Timestamp(request.crtime) else {
+      throw FileOperationError(.invalid, "unknown attributes, or a time out of range")
     }
     let directory = InodeNumber(request.parent)
     // Like an open file, a leased directory needs no path.
-    if !files.hasLease(of: directory) { _ = try await inode(request.parent, client) }
+    if try !client.leasing().hasLease(of: directory) { _ = try await inode(request.parent, client) }
     var file = NewFile(
       InodeNumber(request.ino), NewInode(.file, mode: request.mode, maskedBits: request.maskedBits),
-      name: request.name,
-      in: directory, as: caller, at: created)
+      name: request.name, in: directory, as: caller, at: created)
     file.change = change
-    return try await files.store(file, content: request.content, mode)
+    return file
+  }
+}
+
+extension FilesRPCService.Client {
+  fileprivate func leasing() throws(FileOperationError) -> any LeaseGranting {
+    guard let files = session.leasing else { throw FileOperationError(.invalid, "the client has no name") }
+    return files
   }
 }
 

@@ -213,7 +213,7 @@ extension FilesRPCService {
     response.namespace = session.namespace.bytes
     response.bootID = configuration.bootID
     response.directReads = configuration.content != nil
-    response.recordsRequests = configuration.isInCluster
+    response.recordsRequests = administration.keepsEveryCommit
     response.mark = administration.mark?.description ?? ""
     response.now = Wormfs_Time(time.wall)
     return response

@@ -1,5 +1,6 @@
 import Core
 import Disk
+import EventLog
 import FileInterface
 public import FilesProtocol
 public import GRPC
@@ -213,18 +214,20 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     }
     let maximum = request.max == 0 ? Self.entriesMaximum : min(Int(request.max), Self.entriesMaximum)
     while !isDone {
-      let found = try await attempt(call) { () throws(FileOperationError) in
-        try await client.files.entries(
-          of: try await self.inode(request.ino, client), after: cookie, maximum: maximum,
-          keepsAccessTime: request.keepsAtime, as: caller)
-      }
-      var showsAttributes = request.withAttrs
-      if showsAttributes && caller.needsCheck && !found.isEmpty {
-        // As for a lookup, attributes need the permission to search the directory.
-        let directory = try await attempt(call) { () throws(FileOperationError) in
-          try await client.files.attributes(of: InodeNumber(request.ino))
+      let (found, showsAttributes) = try await attempt(call) { () throws(FileOperationError) in
+        try await RequestBarrier.scope { () throws(FileOperationError) in
+          let directory = try await self.inode(request.ino, client)
+          let found = try await client.files.entries(
+            of: directory, after: cookie, maximum: maximum, keepsAccessTime: request.keepsAtime, as: caller)
+          guard request.withAttrs && caller.needsCheck && !found.isEmpty else {
+            return (found, request.withAttrs)
+          }
+          // As for a lookup, attributes need the permission to search the directory.
+          return (
+            found,
+            Permissions.allow(.execute, of: try await client.files.attributes(of: directory), for: caller)
+          )
         }
-        showsAttributes = Permissions.allow(.execute, of: directory, for: caller)
       }
       var aclBytes = 0
       let entries = found.prefix { entry in
@@ -234,7 +237,9 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
       }
       var response = Wormfs_ReadDirResponse()
       response.entries = entries.map { Wormfs_ReadDirResponse.Entry($0, withAttributes: showsAttributes) }
-      response.end = entries.isEmpty
+      // A client that asks for one page is spared the call for an empty page.
+      response.end =
+        entries.isEmpty || request.max != 0 && entries.count == found.count && found.count < maximum
       try await responses.send(response)
       cookie = entries.last?.cookie ?? cookie
       isDone = entries.isEmpty || request.max != 0

@@ -1,5 +1,6 @@
 import Core
 import Disk
+import EventLog
 import FileInterface
 public import FilesProtocol
 public import GRPC
@@ -72,7 +73,10 @@ extension FilesRPCService {
       let client = try client(of: call, .reading)
       result.content = try await attempt(call) { [result] () throws(FileOperationError) in
         let open = try handle(result.handle, of: client)
-        return await client.files.prefetch(open.handle, count: Int(result.attr.size)) ?? ByteBuffer()
+        // The call has passed its barrier to open the file.
+        return await RequestBarrier.waived {
+          await client.files.prefetch(open.handle, count: Int(result.attr.size)) ?? ByteBuffer()
+        }
       }
     }
     return result
@@ -217,11 +221,18 @@ extension FilesRPCService {
         if open.isAppending { await self.appending.lock(open.inode) }
         defer { if open.isAppending { self.appending.unlock(open.inode) } }
         let count = try await self.write(request, to: open.handle, of: client)
+        if request.syncs { try await client.files.sync(open.handle) }
         var response = Wormfs_WriteResponse()
+        response.synced = request.syncs
         response.written = UInt64(count)
         response.offset = request.offset
         if request.brief && !open.isAppending { return response }
-        let attributes = try await client.files.attributes(of: open.inode)
+        @Sendable func current() async throws(FileOperationError) -> FileAttributes {
+          try await client.files.attributes(of: open.inode)
+        }
+        // The commit of a sync proves more than a barrier.
+        let attributes =
+          request.syncs && count > 0 ? try await RequestBarrier.waived(current) : try await current()
         if open.isAppending { response.offset = attributes.size - min(attributes.size, response.written) }
         if !request.brief { response.attr = Wormfs_Attr(attributes) }
         return response
@@ -250,6 +261,17 @@ extension FilesRPCService {
       try await client.files.allocate(
         request.offset..<end, mode: Int32(bitPattern: request.mode), of: open.handle)
       return try await self.response(of: open.inode, client, isBrief: request.brief)
+    }
+  }
+
+  public func seek(_ request: Wormfs_SeekRequest, _ call: GRPCCall) async throws(GRPCStatus)
+    -> Wormfs_SeekResponse
+  {
+    try await respond(to: call) { client throws(FileOperationError) in
+      var response = Wormfs_SeekResponse()
+      response.offset = try await client.files.seek(
+        try handle(request.handle, of: client).handle, from: request.offset, toHole: request.findsHole)
+      return response
     }
   }
 

@@ -24,8 +24,6 @@ public final class FilesRPCService: Sendable {
     public var sessionsMaximum = 1000
     /// Distinguishes this run of the machine from others.
     public var bootID = ""
-    /// A cluster records numbered requests.
-    public var isInCluster = false
     /// Nil on a single node.
     public var content: ContentServer?
 
@@ -134,7 +132,7 @@ public final class FilesRPCService: Sendable {
     return try await respond(to: call, access) { client throws(FileOperationError) in
       try await client.session.requests.once(request.request, on: call.loop) {
         () throws(FileOperationError) in
-        guard self.configuration.isInCluster, let id = client.fileID(for: request) else {
+        guard self.administration.keepsEveryCommit, let id = client.fileID(for: request) else {
           return try await body(client)
         }
         return try await self.administration.record(request: id) { () throws(FileOperationError) in

@@ -1,4 +1,5 @@
 import Disk
+import EventLog
 import FilesProtocol
 import Namespace
 import Observability
@@ -48,12 +49,15 @@ final class RequestLog: Sendable {
       switch claim(number) {
       case .new:
         return try await suspend { waiter in
-          loop.spawn { [provenance = Provenance.current] in
-            let result = await Result { () async throws(FileOperationError) in try await provenance.bind(body)
-            }
-            self.finish(number, result.map { $0 as any Sendable })
-            waiter.resume(returning: result)
-          }
+          let provenance = Provenance.current
+          loop.spawn(
+            RequestBarrier.carry {
+              let result = await Result { () async throws(FileOperationError) in
+                try await provenance.bind(body)
+              }
+              self.finish(number, result.map { $0 as any Sendable })
+              waiter.resume(returning: result)
+            })
         }.get()
       case .repeated(let result):
         guard let output = try result.get() as? Output else {

@@ -12,12 +12,13 @@ public import Runtime
 public struct ClusterFilesHandler: HTTPHandler, FilesResponder {
   /// Returns the files for one request; nil if the leader has to answer, as for a path that has locks to report.
   public typealias Files = @Sendable (FileUser, _ unlessLocked: PathLock.Path?) async -> (any FileReading)?
-  public typealias Forward = @Sendable (inout Exchange, Body?) async throws(HTTPError) -> Void
-  /// Takes the place of the body of a forwarded request.
-  public typealias Body = (
-    fields: HTTPFields, next: @Sendable (inout Exchange) async throws -> ByteBuffer?,
-    stop: @Sendable () -> Void
-  )
+  /// Has the leader answer a request, with both bodies streamed.
+  public typealias Forward = @Sendable (inout Exchange) async throws(HTTPError) -> Void
+  /// Sends a request to the leader, and returns the leader's response.
+  public typealias Send =
+    @Sendable (HTTPRequestHead, _ body: ByteBuffer) async throws(HTTPError) -> HTTPResponse
+  /// Returns the function that sends requests on behalf of the client of an exchange.
+  public typealias Sender = @Sendable (borrowing Exchange) -> Send
 
   private struct Request: ReadingRequest {
     let head: HTTPRequestHead
@@ -37,18 +38,21 @@ public struct ClusterFilesHandler: HTTPHandler, FilesResponder {
   private let leading: @Sendable () -> FilesHTTPHandler?
   private let files: Files
   private let forward: Forward
+  private let sender: Sender
   private let deposits: DepositTable
 
   /// - Parameter leading: returns nil until this node runs the file system.
   public init(
     deposits: DepositTable, time: any TimeSource, users: @escaping @Sendable (String) -> FileUser?,
-    leading: @escaping @Sendable () -> FilesHTTPHandler?, files: @escaping Files, forward: @escaping Forward
+    leading: @escaping @Sendable () -> FilesHTTPHandler?, files: @escaping Files, forward: @escaping Forward,
+    sender: @escaping Sender
   ) {
     self.time = time
     self.users = users
     self.leading = leading
     self.files = files
     self.forward = forward
+    self.sender = sender
     self.deposits = deposits
   }
 
@@ -57,8 +61,13 @@ public struct ClusterFilesHandler: HTTPHandler, FilesResponder {
     guard let request = try await ownRequest(exchange.request) else {
       let head = exchange.request
       let length = exchange.bodyLength
-      let upload = (try? authenticate(head)).flatMap { DepositedUpload(head, length, of: $0, in: deposits) }
-      return try await forward(&exchange, upload?.body)
+      guard let user = try? authenticate(head),
+        let upload = ForwardedUpload(head, length, of: user, in: deposits, send: sender(exchange))
+      else { return try await forward(&exchange) }
+      let response: HTTPResponse?
+      do { response = try await upload.run(&exchange) } catch { throw .response(to: error) }
+      guard let response else { return try await forward(&exchange) }
+      return try await exchange.respond(response)
     }
     exchange.identify(user: request.user.name)
     try await answer(&exchange) { exchange in

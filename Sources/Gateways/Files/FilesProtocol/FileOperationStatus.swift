@@ -27,7 +27,7 @@ extension FileOperationError {
     case EACCES, EPERM, EROFS: .permissionDenied
     case ENOTEMPTY, EISDIR, ENOTDIR, ELOOP, EMLINK, EBUSY, EXDEV, EBADF: .failedPrecondition
     case EINVAL, ENAMETOOLONG, EILSEQ: .invalidArgument
-    case ERANGE, EOVERFLOW: .outOfRange
+    case ERANGE, EOVERFLOW, ENXIO: .outOfRange
     case ENOSPC, EFBIG, EDQUOT, EMFILE, ENFILE, ENOMEM, ENOLCK: .resourceExhausted
     case EAGAIN, ESTALE, EDEADLK: .aborted
     case EIO: .dataLoss

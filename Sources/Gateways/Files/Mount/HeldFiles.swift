@@ -16,6 +16,10 @@ struct HeldFiles {
     /// Nil until the first attempt to store the file. False if the content follows as an ordinary write.
     var includesContent: Bool?
     var attempts = 0
+    /// True once the kernel has released a closed file, which then needs no handle.
+    var isReleased = false
+    /// A second name in the same directory.
+    var link: ByteBuffer?
     fileprivate let mayChangeOwner: Bool
     fileprivate let clockOffset: Int64
   }
@@ -45,6 +49,8 @@ struct HeldFiles {
   private static let namesMaximum = 65_536
 
   private(set) var files: [InodeNumber: File] = [:]
+  /// The files for which `close` has returned, in the order of their closing.
+  private(set) var closed: [InodeNumber] = []
   private(set) var lastSerial: UInt64 = 0
   private var leases: [InodeNumber: Lease] = [:]
   private var numbers: Range<UInt64> = 0..<0
@@ -58,6 +64,8 @@ struct HeldFiles {
   var serials: [UInt64] { leases.values.map(\.serial) }
   var hasLeases: Bool { !leases.isEmpty }
 
+  func isLeased(_ directory: InodeNumber) -> Bool { leases[directory]?.granted != nil }
+
   private func lease(of directory: InodeNumber, at now: MonotonicInstant) -> Lease? {
     leases[directory].flatMap { now < $0.end && $0.granted != nil ? $0 : nil }
   }
@@ -67,14 +75,24 @@ struct HeldFiles {
     return lease.granted?.block == block && !numbers.isEmpty && lease.taken.count < Self.namesMaximum
   }
 
-  /// Notes that the mount makes a directory, or a file in it. Returns true if a new lease is worth its cost, which a lone file is not.
+  /// Notes that the mount makes a directory, or a file in it. Returns true if a new lease is worth its cost.
+  ///
+  /// - Parameter writesBehind: true if even a lone file is worth a lease, because it then shares its commit.
   @discardableResult
-  mutating func noteCreation(in directory: InodeNumber, at now: MonotonicInstant) -> Bool {
+  mutating func noteCreation(in directory: InodeNumber, at now: MonotonicInstant, writesBehind: Bool = false)
+    -> Bool
+  {
     let last = recent[directory].flatMap { now < $0.end ? $0 : nil }
     if directory == .root || last?.isRefused == true { return false }
     if recent.count >= 4 * DirectoryLease.countMaximum { recent = [:] }
     recent[directory] = (now.advanced(by: DirectoryLease.term), false)
-    return last != nil && !mayCreate(in: directory, at: now)
+    return (last != nil || writesBehind) && !mayCreate(in: directory, at: now)
+  }
+
+  /// True if the mount has created something in a directory during the last minute, but has no lease of it now.
+  func expectsCreation(in directory: InodeNumber, at now: MonotonicInstant) -> Bool {
+    guard let last = recent[directory], !last.isRefused else { return false }
+    return now < last.end.advanced(by: .seconds(60)) && lease(of: directory, at: now) == nil
   }
 
   mutating func beginRequest(of directory: InodeNumber, at now: MonotonicInstant) -> (
@@ -128,9 +146,10 @@ struct HeldFiles {
   // MARK: Directories
 
   func files(in directory: InodeNumber, named name: ByteBuffer? = nil) -> [InodeNumber] {
-    files.values.filter { $0.new.directory == directory && $0.new.name == name ?? $0.new.name }.map(
-      \.new.inode
-    ).sorted()
+    files.values.filter {
+      $0.new.directory == directory && (name == nil || $0.new.name == name || $0.link == name)
+    }
+    .map(\.new.inode).sorted()
   }
 
   func lookUp(_ name: ByteBuffer, in directory: InodeNumber, at now: MonotonicInstant) -> Lookup {
@@ -175,6 +194,26 @@ struct HeldFiles {
       leases[found.inode]?.outdatedBy = nil
     }
     return merged
+  }
+
+  /// Returns the attributes of a leased directory if a change would leave them as they are.
+  func unchanged(
+    _ directory: InodeNumber, by change: AttributeChange, as caller: Caller, at now: MonotonicInstant,
+    wall: Timestamp
+  )
+    -> FileAttributes?
+  {
+    guard let known = attributes(of: directory, at: now).known, let lease = lease(of: directory, at: now)
+    else { return nil }
+    let time = Timestamp(nanoseconds: wall.nanoseconds + lease.clockOffset)
+    return change.isRedundant(for: known, as: lease.granted?.owner ?? caller, at: time) ? known : nil
+  }
+
+  /// Takes the attributes of a leased directory whose times the node has just set.
+  mutating func noteTimes(of directory: FileAttributes, after call: UInt64?) {
+    guard call != nil, leases[directory.inode]?.outdatedBy == call else { return }
+    leases[directory.inode]?.granted?.directory = directory
+    leases[directory.inode]?.outdatedBy = nil
   }
 
   // MARK: Files
@@ -250,5 +289,78 @@ struct HeldFiles {
   }
 
   @discardableResult
-  mutating func remove(_ inode: InodeNumber) -> File? { files.removeValue(forKey: inode) }
+  mutating func remove(_ inode: InodeNumber) -> File? {
+    closed.removeAll { $0 == inode }
+    return files.removeValue(forKey: inode)
+  }
+
+  // MARK: Closed files
+
+  /// Lets `close` return although the file is not stored. Returns false if the file has to be stored now.
+  mutating func close(_ inode: InodeNumber) -> Bool {
+    guard let file = files[inode], file.includesContent == nil else { return false }
+    if !closed.contains(inode) { closed.append(inode) }
+    return true
+  }
+
+  /// Returns true if a file stays held without its handle.
+  mutating func release(_ inode: InodeNumber) -> Bool {
+    guard closed.contains(inode), files[inode]?.includesContent != false else { return false }
+    files[inode]?.isReleased = true
+    return true
+  }
+
+  /// Leaves a file that could not be stored to its open handle.
+  mutating func reopen(_ inode: InodeNumber) { closed.removeAll { $0 == inode } }
+
+  /// Returns the first closed files, as far as one call can store them.
+  mutating func beginBatch() -> [ClosedFile] {
+    var batch: [ClosedFile] = []
+    var bytes = 0
+    for inode in closed.prefix(ClosedFile.batchMaximum.files) {
+      guard let file = files[inode], file.isReleased, file.link == nil,
+        bytes + file.content.count <= ClosedFile.batchMaximum.bytes
+      else { break }
+      files[inode]?.includesContent = true
+      bytes += file.content.count
+      batch.append(ClosedFile(file.new, content: file.content))
+    }
+    return batch
+  }
+
+  /// Programs save a file under a temporary name, and then rename the file, or link and unlink it.
+  enum NameChange {
+    case link(ByteBuffer)
+    case rename(to: ByteBuffer)
+    case unlink(ByteBuffer)
+  }
+
+  /// Changes the names of a closed file within its directory. Returns the file's attributes, or nil if the
+  /// node has to make the change.
+  mutating func apply(
+    _ change: NameChange, to inode: InodeNumber, in directory: InodeNumber, at now: MonotonicInstant,
+    wall: Timestamp
+  ) -> FileAttributes? {
+    guard var file = files[inode], closed.contains(inode), file.includesContent == nil,
+      file.new.directory == directory, var granted = lease(of: directory, at: now)?.granted
+    else { return nil }
+    switch (change, file.link) {
+    case (.link(let name), nil) where lookUp(name, in: directory, at: now) == .absent: file.link = name
+    case (.rename(let name), nil) where lookUp(name, in: directory, at: now) == .absent: file.new.name = name
+    case (.unlink(let name), let link?):
+      if name != link { file.new.name = link }
+      file.link = nil
+    default: return nil
+    }
+    let time = Self.time(
+      wall, file.clockOffset, after: max(granted.directory.changed, file.attributes.changed))
+    file.attributes.links = file.link == nil ? 1 : 2
+    file.attributes.changed = time
+    files[inode] = file
+    granted.directory.modified = time
+    granted.directory.changed = time
+    leases[directory]?.granted = granted
+    leases[directory]?.taken.insert(file.link ?? file.new.name)
+    return file.attributes
+  }
 }

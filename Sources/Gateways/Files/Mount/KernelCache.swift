@@ -24,6 +24,7 @@ final class KernelCache: Sendable {
 
   private struct State {
     var changes: [FileSystemChange] = []
+    var session: ThreadConfined<OpaquePointer>?
     var isStarted = false
     var isStopping = false
   }
@@ -157,11 +158,20 @@ final class KernelCache: Sendable {
     isWork.signal()
   }
 
+  /// Makes the kernel ask again for the attributes of a file. That takes no lock for which a request might wait.
+  func forgetAttributes(of inode: InodeNumber) {
+    state.withLock { state in
+      guard let session = state.session, !state.isStopping else { return }
+      fuse_lowlevel_notify_inval_inode(session.value, inode.rawValue, -1, 0)
+    }
+  }
+
   /// Starts the thread, if the kernel can make everything invalid at once.
   ///
   /// - Returns: false if it cannot. Then only short timeouts are safe.
   func start(_ session: OpaquePointer, _ openFiles: KernelFileTable) throws(ThreadError) -> Bool {
     let thread = ThreadConfined(session)
+    state.withLock { $0.session = thread }
     // Without it, missed changes would stay unnoticed for long.
     guard invalidateNames(session) else { return false }
     state.withLock { $0.isStarted = true }

@@ -7,13 +7,20 @@ import Runtime
 
 /// Keeps new files in the mount until they are closed, so that one call stores the name, the content and the attributes.
 ///
+/// With `write_behind` the files stay a moment longer, and one call stores all that were closed meanwhile. Every other change waits for
+/// the closed files, so that the node gets all changes in their order.
+///
 /// This is the driver of `HeldFiles`. Any other use of a held file stores the file first. It relies on the kernel, which has checked
 /// the permissions, and which lets the changes of a directory take turns.
 final class LeasingFileSystem: FileOperations {
   /// The handle of a file that was created here is its inode number with this bit.
   static let heldBit: UInt64 = 1 << 63
 
+  /// The time for which a closed file waits for others, unless something needs the file. It may wait twice as long.
+  private static let closedInterval = Duration.milliseconds(25)
+
   private let node: any DirectoryLeasing
+  private let writesBehind: Bool
   private let cache: KernelCache
   private let logger: Logger
   private let time = SystemTime()
@@ -22,13 +29,21 @@ final class LeasingFileSystem: FileOperations {
   private let handles = LockedValue<[InodeNumber: FileHandle]>([:])
   /// The error of a file that was closed without being stored, until the next sync of a directory.
   private let loss = LockedValue<FileOperationError?>(nil)
+  /// The same until the next sync of the root, so that the syncs of other programs cannot hide a loss from the user.
+  private let lossForRoot = LockedValue<FileOperationError?>(nil)
   private let storing = KeyedMutex<InodeNumber>()
+  private let storingClosed = AsyncSemaphore(permits: 1)
+  /// True while a task stores closed files in the background.
+  private let isWritingBehind = LockedValue(false)
   private let requesting = AsyncMutex()
   /// The task that answers recalls, while the node may know of leases.
   private let keeping = LockedValue<Task<Void, Never>?>(nil)
   private let loop: EventLoop
 
-  init(_ node: any DirectoryLeasing, cache: KernelCache, on loop: EventLoop, logger: Logger) {
+  init(
+    _ node: any DirectoryLeasing, writesBehind: Bool, cache: KernelCache, on loop: EventLoop, logger: Logger
+  ) {
+    self.writesBehind = writesBehind
     self.node = node
     self.cache = cache
     self.loop = loop
@@ -93,6 +108,9 @@ final class LeasingFileSystem: FileOperations {
 
   /// Gives all leases back, after the last file is closed.
   func stop() async {
+    do { try await storeClosed() } catch {
+      for inode in held.withLock({ $0.closed }) { lose(inode, error) }
+    }
     guard let task = keeping.withLock({ $0.take() }) else { return }
     task.cancel()
     await task.value
@@ -111,6 +129,11 @@ final class LeasingFileSystem: FileOperations {
   @discardableResult
   private func store(_ inode: InodeNumber) async throws(FileOperationError) -> Bool {
     if held.withLock({ $0.files[inode] == nil }) { return false }
+    try await storeClosed()
+    return try await storeAlone(inode)
+  }
+
+  private func storeAlone(_ inode: InodeNumber) async throws(FileOperationError) -> Bool {
     await storing.lock(inode)
     defer { storing.unlock(inode) }
     guard let file = held.withLock({ $0.beginStoring(inode) }) else { return false }
@@ -122,6 +145,9 @@ final class LeasingFileSystem: FileOperations {
         }
       handles.withLock { $0[inode] = handle }
       if !isWhole { try await node.write(file.content, to: handle, at: 0) }
+      if let link = file.link {
+        _ = try await node.link(inode, as: link, in: file.new.directory, as: file.new.caller)
+      }
     } catch {
       held.withLock { $0.didFail(in: file.new.directory, at: time.monotonic) }
       throw error
@@ -129,7 +155,92 @@ final class LeasingFileSystem: FileOperations {
     held.withLock { _ = $0.remove(inode) }
     // The kernel may have a listing without the file.
     if file.attempts > 1 { cache.add(.inode(file.new.directory)) }
+    if file.isReleased {
+      cache.forgetAttributes(of: inode)
+      try await closeStored(inode)
+    }
     return isWhole
+  }
+
+  /// Stores the files that have been closed so far, in their order. It throws if the node is out of reach, and keeps them then.
+  private func storeClosed() async throws(FileOperationError) {
+    try await storeClosed(held.withLock { $0.closed })
+  }
+
+  private func storeClosed(_ due: [InodeNumber]) async throws(FileOperationError) {
+    if due.isEmpty { return }
+    do { try await storingClosed.acquire() } catch { throw FileOperationError(.interrupted) }
+    defer { storingClosed.release() }
+    while let first = held.withLock({ $0.closed.first }), due.contains(first) {
+      let batch = held.withLock { $0.beginBatch() }
+      let inodes = batch.isEmpty ? [first] : batch.map(\.new.inode)
+      if !batch.isEmpty, try await node.store(closed: batch) {
+        held.withLock { for inode in inodes { $0.remove(inode) } }
+        // The node has given the files a new time of their last change.
+        for inode in inodes { cache.forgetAttributes(of: inode) }
+        continue
+      }
+      for inode in inodes {
+        do { _ = try await storeAlone(inode) } catch {
+          if error.number == .interrupted { throw error }
+          if held.withLock({ $0.files[inode]?.isReleased == true }) {
+            lose(inode, error)
+          } else {
+            held.withLock { $0.reopen(inode) }
+          }
+        }
+      }
+    }
+  }
+
+  /// Stores closed files in the background, until none is left.
+  private func writeBehind() {
+    if isWritingBehind.withLock({ exchange(&$0, with: true) }) { return }
+    loop.spawn { [self] in
+      while let due = nextToWriteBehind() {
+        do {
+          try await time.sleep(for: Self.closedInterval)
+          try await storeClosed(due)
+        } catch {
+          if Task.isCancelled { return }
+          logger.warning("storing closed files failed; they are kept", ["cause": .error(error)])
+        }
+      }
+    }
+  }
+
+  private func nextToWriteBehind() -> [InodeNumber]? {
+    isWritingBehind.withLock { isRunning in
+      let closed = held.withLock { $0.closed }
+      isRunning = !closed.isEmpty
+      return isRunning ? closed : nil
+    }
+  }
+
+  /// Gives up a file that no program has open. The next sync of a directory reports the loss.
+  private func lose(_ inode: InodeNumber, _ error: FileOperationError) {
+    guard let file = held.withLock({ $0.remove(inode) }) else { return }
+    logger.error(
+      "a closed file could not be stored",
+      [
+        "name": .string(String(decoding: [UInt8](file.new.name), as: UTF8.self)),
+        "directory": .describing(file.new.directory), "cause": .error(error),
+      ])
+    loss.withLock { $0 = error }
+    lossForRoot.withLock { $0 = error }
+    for case let name? in [file.new.name, file.link] { cache.add(.name(name, in: file.new.directory)) }
+  }
+
+  /// Changes the names of a closed file that is still held. Returns nil if the node has to make the change.
+  private func applyToClosed(_ change: HeldFiles.NameChange, _ inode: InodeNumber?, in directory: InodeNumber)
+    -> FileAttributes?
+  {
+    guard let inode else { return nil }
+    return held.withLock { $0.apply(change, to: inode, in: directory, at: time.monotonic, wall: time.wall) }
+  }
+
+  private func heldFile(_ name: ByteBuffer, in directory: InodeNumber) -> InodeNumber? {
+    held.withLock { $0.files(in: directory, named: name).first }
   }
 
   /// An error is left to the writer of its file.
@@ -163,6 +274,7 @@ final class LeasingFileSystem: FileOperations {
   private func changing<Output>(
     _ names: (ByteBuffer, in: InodeNumber)..., call: () async throws(FileOperationError) -> Output
   ) async throws(FileOperationError) -> Output {
+    try await storeClosed()
     for (name, directory) in names {
       held.withLock { $0.noteChange(of: name, in: directory) }
       for inode in held.withLock({ $0.files(in: directory, named: name) }) { try await store(inode) }
@@ -173,6 +285,7 @@ final class LeasingFileSystem: FileOperations {
 
   /// Precedes a change of attributes by the node. Those of a directory decide about its new files.
   private func surrender(_ inode: InodeNumber) async throws(FileOperationError) {
+    try await storeClosed()
     try await store(inode)
     await endLease(of: inode)
   }
@@ -183,6 +296,10 @@ final class LeasingFileSystem: FileOperations {
     async throws(FileOperationError)
     -> FileAttributes
   {
+    // A program looks for a name before it creates the file. One lease answers that, and lets the mount hold the file.
+    if writesBehind, held.withLock({ $0.expectsCreation(in: directory, at: time.monotonic) }) {
+      try await requestLease(of: directory, as: caller)
+    }
     switch held.withLock({ $0.lookUp(name, in: directory, at: time.monotonic) }) {
     case .found(let attributes): return attributes
     case .absent: throw FileOperationError(.notFound)
@@ -211,7 +328,7 @@ final class LeasingFileSystem: FileOperations {
   )
     async throws(FileOperationError) -> OpenedFile
   {
-    if held.withLock({ $0.noteCreation(in: directory, at: time.monotonic) }) {
+    if held.withLock({ $0.noteCreation(in: directory, at: time.monotonic, writesBehind: writesBehind) }) {
       try await requestLease(of: directory, as: caller)
     }
     let created = held.withLock {
@@ -241,9 +358,32 @@ final class LeasingFileSystem: FileOperations {
     async throws(FileOperationError) -> FileAttributes
   {
     if let changed = held.withLock({ $0.set(change, of: inode, wall: time.wall) }) { return changed }
+    if let same = held.withLock({
+      $0.unchanged(inode, by: change, as: caller, at: time.monotonic, wall: time.wall)
+    }) {
+      return same
+    }
+    if change == AttributeChange(accessed: change.accessed, modified: change.modified),
+      held.withLock({ $0.isLeased(inode) })
+    {
+      return try await setTimes(change, ofLeased: inode, as: caller)
+    }
     try await surrender(inode)
     let open: FileHandle? = if let handle { try await stored(handle) } else { nil }
     return try await node.setAttributes(change, of: inode, through: open, as: caller)
+  }
+
+  /// The times of a directory decide nothing about its new files, so its lease goes on.
+  private func setTimes(_ change: AttributeChange, ofLeased directory: InodeNumber, as caller: Caller)
+    async throws(FileOperationError) -> FileAttributes
+  {
+    try await storeClosed()
+    await storeFiles(in: directory)
+    held.withLock { $0.noteChange(of: nil, in: directory) }
+    let (_, call) = held.withLock { $0.attributes(of: directory, at: time.monotonic) }
+    let changed = try await node.setAttributes(change, of: directory, through: nil, as: caller)
+    held.withLock { $0.noteTimes(of: changed, after: call) }
+    return changed
   }
 
   func extendedAttribute(_ name: ByteBuffer, of inode: InodeNumber) async throws(FileOperationError)
@@ -262,27 +402,36 @@ final class LeasingFileSystem: FileOperations {
   // MARK: Closing
 
   func flush(_ handle: FileHandle) async throws(FileOperationError) {
+    if writesBehind, let inode = inode(of: handle), held.withLock({ $0.close(inode) }) {
+      return writeBehind()
+    }
     if let inode = inode(of: handle), try await store(inode) { return }
+    try await storeClosed()
     try await node.flush(try await stored(handle))
   }
 
   func close(_ handle: FileHandle) async throws(FileOperationError) {
     guard let inode = inode(of: handle) else { return try await node.close(handle) }
+    await storing.lock(inode)
+    let staysHeld = held.withLock { $0.release(inode) }
+    storing.unlock(inode)
+    if staysHeld { return }
+
     let result = await Result { () async throws(FileOperationError) in try await store(inode) }
     await storing.lock(inode)
     defer { storing.unlock(inode) }
-    if case .failure(let error) = result, let file = held.withLock({ $0.remove(inode) }) {
-      loss.withLock { $0 = error }
-      cache.add(.name(file.new.name, in: file.new.directory))
-    }
-    if let stored = handles.withLock({ $0.removeValue(forKey: inode) }) {
-      if held.withLock({ $0.hasLeases }) {
-        try await node.closeLazily(stored)
-      } else {
-        try await node.close(stored)
-      }
-    }
+    if case .failure(let error) = result { lose(inode, error) }
+    try await closeStored(inode)
     _ = try result.get()
+  }
+
+  private func closeStored(_ inode: InodeNumber) async throws(FileOperationError) {
+    guard let stored = handles.withLock({ $0.removeValue(forKey: inode) }) else { return }
+    if held.withLock({ $0.hasLeases }) {
+      try await node.closeLazily(stored)
+    } else {
+      try await node.close(stored)
+    }
   }
 
   func syncDirectory(_ inode: InodeNumber) async throws(FileOperationError) {
@@ -291,6 +440,7 @@ final class LeasingFileSystem: FileOperations {
       do { try await store(file) } catch { failure = error }
     }
     try await node.syncDirectory(inode)
+    if inode == .root { failure = lossForRoot.withLock { $0.take() } ?? failure }
     if let failure = loss.withLock({ $0.take() }) ?? failure { throw failure }
   }
 
@@ -309,6 +459,7 @@ final class LeasingFileSystem: FileOperations {
   func link(_ inode: InodeNumber, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
+    if let linked = applyToClosed(.link(name), inode, in: directory) { return linked }
     try await store(inode)
     return try await changing((name, in: directory)) { () throws(FileOperationError) in
       try await node.link(inode, as: name, in: directory, as: caller)
@@ -318,6 +469,7 @@ final class LeasingFileSystem: FileOperations {
   func unlink(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
+    if applyToClosed(.unlink(name), heldFile(name, in: directory), in: directory) != nil { return }
     try await changing((name, in: directory)) { () throws(FileOperationError) in
       try await node.unlink(name, in: directory, as: caller)
     }
@@ -335,6 +487,11 @@ final class LeasingFileSystem: FileOperations {
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
+    if mode != .exchange,
+      applyToClosed(.rename(to: newName), heldFile(name, in: directory), in: newDirectory) != nil
+    {
+      return
+    }
     try await changing((name, in: directory), (newName, in: newDirectory)) { () throws(FileOperationError) in
       try await node.rename(name, in: directory, to: newName, in: newDirectory, mode, as: caller)
     }
@@ -370,17 +527,27 @@ final class LeasingFileSystem: FileOperations {
     try await node.read(try await stored(handle), at: offset, count: count)
   }
 
+  func seek(_ handle: FileHandle, from offset: UInt64, toHole: Bool) async throws(FileOperationError)
+    -> UInt64
+  {
+    try await node.seek(try await stored(handle), from: offset, toHole: toHole)
+  }
+
   func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle) async throws(FileOperationError) {
+    try await storeClosed()
     try await node.allocate(range, mode: mode, of: try await stored(handle))
   }
 
   func share(_ count: Int, at offset: UInt64, of source: FileHandle, with handle: FileHandle)
     async throws(FileOperationError) -> Int
   {
-    try await node.share(count, at: offset, of: try await stored(source), with: try await stored(handle))
+    try await storeClosed()
+    return try await node.share(
+      count, at: offset, of: try await stored(source), with: try await stored(handle))
   }
 
   func sync(_ handle: FileHandle) async throws(FileOperationError) {
+    try await storeClosed()
     try await node.sync(try await stored(handle))
   }
 
@@ -415,6 +582,8 @@ final class LeasingFileSystem: FileOperations {
   func unlock(_ range: Range<UInt64>, of owner: LockOwner, of handle: FileHandle)
     async throws(FileOperationError)
   {
+    // The next holder of the lock must find the files.
+    try await storeClosed()
     try await node.unlock(range, of: owner, of: try await stored(handle))
   }
 

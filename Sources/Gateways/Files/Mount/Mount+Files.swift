@@ -111,9 +111,20 @@ extension Mount {
     }
     callbacks.fsync = { request, _, _, information in
       guard let file = KernelFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
-      MountRequest(request).execute { request, mount throws(FileOperationError) in
+      // The last write may travel with the sync.
+      MountRequest(request).executeWrite { request, mount throws(FileOperationError) in
         for handle in file.handles { try await mount.operations.sync(handle) }
         request.succeed()
+      }
+    }
+    callbacks.lseek = { request, _, offset, whence, information in
+      guard let file = KernelFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
+      guard offset >= 0 else { return MountRequest(request).fail(.noDeviceOrAddress) }
+      MountRequest(request).execute { request, mount throws(FileOperationError) in
+        // The kernel handles all other kinds of seeks itself.
+        let found = try await mount.operations.seek(
+          file.handle, from: UInt64(offset), toHole: whence == Mount.seekHole)
+        fuse_reply_lseek(request.pointer, off_t(clamping: found))
       }
     }
     callbacks.fallocate = { request, _, mode, offset, length, information in
@@ -155,6 +166,8 @@ extension Mount {
     }
   }
 
+  /// SEEK_HOLE, which Glibc declares only for programs that define _GNU_SOURCE.
+  private static let seekHole: Int32 = 4
   /// The bytes that one request copies between files, so that it can be interrupted.
   private static let copiedBytesMaximum = 16 << 20
   /// The reply has 32 bits for them.

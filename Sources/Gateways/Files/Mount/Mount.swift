@@ -60,7 +60,8 @@ public final class Mount: @unchecked Sendable {
     locks = MountLocks(waitsMaximum: options.lockWaitsMaximum)
     cache = KernelCache(options)
     if options.usesCache, let node = operations as? any DirectoryLeasing {
-      self.operations = LeasingFileSystem(node, cache: cache, on: group.next(), logger: logger)
+      self.operations = LeasingFileSystem(
+        node, writesBehind: options.writesBehind, cache: cache, on: group.next(), logger: logger)
     } else {
       self.operations = operations
     }

@@ -23,6 +23,8 @@ public struct MountOptions: Hashable, Sendable {
   public var watchedTimeout = Duration.seconds(60)
   /// False to have each read and each attribute from the service: coherent with other clients, but slow.
   public var usesCache = true
+  /// True to let `close` return before a small new file is stored, so that many files share a call and a commit.
+  public var writesBehind = false
   /// The kernel's read-ahead in a file that is read sequentially. Only root can change it.
   public var readAheadBytes = 1 << 20
 
@@ -51,6 +53,7 @@ extension MountOptions {
     case ("allow_other", nil): allowsOthers = true
     case ("atime", nil), ("relatime", nil): recordsAccessTimes = true
     case ("noatime", nil): recordsAccessTimes = false
+    case ("write_behind", nil): writesBehind = true
     case ("cache", "on"): usesCache = true
     case ("cache", "off"): usesCache = false
     // With it, the kernel would trust its own size of a file, and an append would overwrite what other clients have added.

@@ -10,12 +10,6 @@ package import Runtime
 
 /// Both sides of the relay: a follower passes the bytes of a connection to the leader, whose server sees the client's own address.
 package final class Relay: Sendable {
-  /// Takes the place of the body of a forwarded request, with further fields. `stop` is called when the leader needs no more.
-  package typealias Body = (
-    fields: HTTPFields, next: @Sendable (inout Exchange) async throws -> ByteBuffer?,
-    stop: @Sendable () -> Void
-  )
-
   private static let protocolName = "/varve/relay/1"
   /// Shorter than the time for which other nodes let a connection wait.
   private static let drainMaximum = Duration.seconds(3)
@@ -96,6 +90,15 @@ package final class Relay: Sendable {
     return server
   }
 
+  /// Closes one port of a leader, and lets its requests finish. The node leads and serves its other ports meanwhile.
+  package func drain(_ name: String, within time: Duration) async {
+    guard let server = state.withLock({ $0.servers.removeValue(forKey: name) }) else { return }
+    let cut = await server.drain(within: time)
+    if cut > 0 {
+      logger.warning("connections cut at the deadline", ["port": .string(name), "count": .int(cut)])
+    }
+  }
+
   /// Drains all servers of a leader together. Meanwhile it still executes the requests of other nodes, and they keep new
   /// connections for its successor.
   package func drainServers() async {
@@ -134,16 +137,34 @@ package final class Relay: Sendable {
     await near.run(client, isClient: true)
   }
 
-  /// Has the leader answer one request that a server of this node has received. Both bodies are streamed.
-  package func forward(_ exchange: inout Exchange, of port: String, body: Body? = nil) async throws(HTTPError)
+  /// Has the leader answer one request that a server of this node has received. Both bodies are streamed. If
+  /// the leader goes away during a download, the next leader sends the rest.
+  package func forward(_ exchange: inout Exchange, of port: String) async throws(HTTPError) {
+    let origin = RelayedRequest.Origin(exchange)
+    var rest = try await withRequest(from: origin, to: port) { try await $0.run(&exchange) }
+    while let missing = rest {
+      rest = try await withRequest(from: origin, to: port) { try await $0.resume(missing, &exchange) }
+    }
+  }
+
+  /// Returns a function that sends short requests to the leader on behalf of a client, and returns their responses.
+  package func sender(for exchange: borrowing Exchange, of port: String)
+    -> @Sendable (HTTPRequestHead, ByteBuffer) async throws(HTTPError) -> HTTPResponse
   {
+    let origin = RelayedRequest.Origin(exchange)
+    return { head, body throws(HTTPError) in
+      try await self.withRequest(from: origin, to: port) { try await $0.send(head, body) }
+    }
+  }
+
+  private func withRequest<Output>(
+    from origin: RelayedRequest.Origin, to port: String, _ body: (inout RelayedRequest) async throws -> Output
+  ) async throws(HTTPError) -> Output {
     let (near, far) = RelayPipe.pair()
-    let loop = exchange.loop
-    let peer = exchange.peer
-    async let _: Void = forward(far, of: peer, to: port + Self.requestsSuffix, on: loop)
+    async let _: Void = forward(far, of: origin.peer, to: port + Self.requestsSuffix, on: origin.loop)
     defer { near.abort() }
-    var request = RelayedRequest(near, method: exchange.request.method, body: body)
-    do { try await request.run(&exchange) } catch { throw .response(to: error) }
+    var request = RelayedRequest(near, from: origin)
+    do { return try await body(&request) } catch { throw .response(to: error) }
   }
 
   private func forward(
@@ -202,7 +223,7 @@ package final class Relay: Sendable {
     inner.addresses = []
     inner.tls = nil
     inner.pageGuard = nil
-    // The forwarding node times the client. A `Body` may be far slower than the content for which it stands.
+    // The forwarding node times the client.
     inner.timeouts.body = .seconds(365 * 86_400)
     let server = try HTTPServer(
       inner, on: loops, time: scope.time, metrics: scope.metrics, logger: scope.logger, handler: handler)

@@ -3,6 +3,7 @@ import Configuration
 import Core
 import Mount
 import Node
+import Operations
 
 /// Mounts the file system of a node.
 struct MountCommand: Command {
@@ -64,6 +65,7 @@ struct MountCommand: Command {
         configuration.options.kernelOptions.append(String(option))
       }
     }
+    Allocator.keepLargeBuffers()
     try MountNode(configuration, logging: node.logging).run()
   }
 }

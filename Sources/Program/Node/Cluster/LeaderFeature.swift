@@ -5,21 +5,48 @@ import Observability
 import RelayGateway
 import Runtime
 
+/// Work that a stopping leader finishes while it still serves the cluster. It gets the time that is left for the stop.
+struct HandoverStep: Sendable {
+  let run: @Sendable (Duration) async -> Void
+}
+
 /// Stops first on a leader, and waits for its clients before any service stops that other nodes need. Otherwise one slow client
 /// would keep the whole cluster from writing.
 package struct HandoverFeature: NodeFeature {
   package static let name = "handover"
   package static let roles: Set<NodeRole> = [.member]
   package static let loggingModule = "replication"
+  /// The time for which the cluster waits for the services of a stopping leader.
+  private static let patience = Duration.seconds(5)
 
   package init(_ configuration: NodeConfiguration, _ context: NodeContext) {}
 
   package func start(_ scope: FeatureScope) async throws {
     guard let relay = try await scope.need(RelayFeature.self) else { return }
-    scope.onStop { _ in
+    let context = scope.context
+    scope.onStop { [features = scope.features] deadline in
       let status = relay.network.replicator.status
-      if status.role == .leader && status.leadership.inSync.count > 1 { await relay.drainServers() }
+      guard status.role == .leader && status.leadership.inSync.count > 1 else { return }
+      let left = deadline.since(context.time.monotonic)
+      await withDiscardingTaskGroup { group in
+        for step in context.provided(HandoverStep.self) { group.addTask { await step.run(left) } }
+      }
+      await relay.drainServers()
+      context.monitorLoop.spawn { await Self.endIfStillLeading(features) }
     }
+  }
+
+  /// Ends the process if a service hangs, so that the other nodes elect a leader. All that the node has acknowledged is durable.
+  private static func endIfStillLeading(_ features: Features) async {
+    let context = features.context
+    do { try await context.time.sleep(for: patience) } catch { return }
+    guard features.isLeading else { return }
+    let stopping = context.health.report.components.first {
+      $0.name != "node" && $0.state == .notReady(reason: "stopping")
+    }
+    context.logger(loggingModule).critical(
+      "giving up the leadership: a service did not stop in time", ["service": .string(stopping?.name ?? "")])
+    context.provided(ProcessRestart.self).first?.abandonStop()
   }
 }
 

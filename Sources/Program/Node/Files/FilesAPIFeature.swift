@@ -48,7 +48,6 @@ package struct FilesAPIFeature: NodeFeature {
     if let relay = scope.features.started(RelayFeature.self) ?? nil {
       // A cluster loses changes only in the recovery from a disaster.
       settings.service.bootID = "\(relay.network.replicator.status.leadership.generation)"
-      settings.service.isInCluster = true
       settings.service.content = try await scope.need(HolderFeature.self).content
       settings.openPort = { try await relay.handOver(Self.name, to: $0) }
     } else {

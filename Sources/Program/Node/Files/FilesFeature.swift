@@ -76,18 +76,21 @@ package struct FilesFeature: NodeFeature {
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: user.user, group: user.group))
     var settings = try configuration.service()
     settings.isLogShortOfSpace = { log.isShortOfSpace }
-    // Clients need up to one lease to notice that a leader hangs.
-    if chunks.isInCluster { settings.gracePeriod *= 2 }
+    settings.freeBytesOfLog = { [context = scope.context] in
+      let free = try? await context.loops.pool.perform {
+        try [context.data, log.path].map { try LocalFileSystem().space(at: $0).availableBytes }.min()
+      }
+      // The log itself reports a disk that cannot be measured.
+      return free ?? .max
+    }
+    settings.gracePeriod *= storage.leasesOfGrace
     let service = FileService(
-      settings, namespace: namespace, cluster: cluster, chunks: chunks, logCopies: storage.logCopies,
+      settings, namespace: namespace, cluster: cluster, chunks: chunks, durability: storage.durability,
       damage: scope.features.damage?.store, on: scope.loops, time: time, logger: logger)
     try await service.updatePolicies()
-    if let epoch = storage.epoch {
-      try await service.takeOver(epoch: UInt32(epoch), mayLackEvents: epoch >= Leadership.recoveryEpochs)
-    } else {
-      try await service.start(isRecovery: configuration.adoptsDisks)
-      warnOfMissingDisks(of: chunks, for: service.policies.standard, logger)
-    }
+    try await service.start()
+    if !chunks.isInCluster { warnOfMissingDisks(of: chunks, for: service.policies.standard, logger) }
+
     let administrator = FileAdministrator(
       service, disks: disks, addresses: configuration.addresses.map { "\($0)" },
       logHealth: scope.context.health.component(LogFeature.name))
@@ -100,7 +103,6 @@ package struct FilesFeature: NodeFeature {
       try await disks.recordStates(usesCache: true)
     }
     if scope.isServing {
-      if !chunks.isInCluster { scope.every(.seconds(1), "files-packs") { try await chunks.maintainPacks() } }
       scope.spawn { await service.mergePatches(every: configuration.mergeDelay) }
       // The job reports settings that cannot be read.
       let schedules = (try? await shared.inForce()?.snapshotSchedules) ?? []
@@ -137,10 +139,9 @@ package struct FilesFeature: NodeFeature {
 
   private struct Storage {
     let disks: ClusterDisks
-    /// On a single node.
-    var logCopies: LogCopies?
-    /// In a cluster.
-    var epoch: Int32?
+    let durability: any FileDurability
+    /// The length of the grace period, as a number of leases.
+    var leasesOfGrace = 1
   }
 
   private func openOwnDisks(
@@ -159,13 +160,15 @@ package struct FilesFeature: NodeFeature {
       scope.logger.warning("writing a disk marker failed", ["cause": .error(error)])
     }
     for disk in chunks.disks where !disk.isStalled { scope.logger.warnIfExposed(disk.configuration.path) }
+    if scope.isServing { scope.every(.seconds(1), "files-packs") { try await chunks.maintainPacks() } }
     // The copies have the topics that exist now.
     for topic in limitedTopics { try await HistoryTrimmer.prepare(TopicName(topic.rawValue), in: log) }
     let logCopies = try LogCopies(
       of: log, data: try FilePath(absolute: scope.data.string), on: chunks, group: scope.loops,
       time: scope.time,
       logger: scope.logger)
-    return Storage(disks: disks, logCopies: logCopies)
+    return Storage(
+      disks: disks, durability: LocalDurability(logCopies: logCopies, isRecovery: configuration.adoptsDisks))
   }
 
   private func openClusterDisks(
@@ -200,7 +203,10 @@ package struct FilesFeature: NodeFeature {
       chunks.followHolders()
     }
     scope.every(.seconds(1), "files-disks") { try await disks.refresh(usesCache: true) }
-    return Storage(disks: disks, epoch: leadership.epoch)
+    let durability = ReplicatedDurability(
+      epoch: UInt32(leadership.epoch), mayLackEvents: leadership.epoch >= Leadership.recoveryEpochs)
+    // Clients need up to one lease to notice that a leader hangs.
+    return Storage(disks: disks, durability: durability, leasesOfGrace: 2)
   }
 
   private func openChunks(_ disks: ChunkStoreConfiguration, _ scope: FeatureScope) throws -> ChunkStore {

@@ -24,7 +24,7 @@ struct FilesHTTPFeature: NodeFeature {
   static let name = "files-http"
   static let listener: ListenerStatus? = ListenerStatus("webdav")
   /// At a stop, the file system needs the rest of the time to store what was written.
-  fileprivate static let drainShare = 0.45
+  private static let drainShare = 0.45
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.files.http.addresses.isEmpty ? "files.http.listen" : nil
@@ -46,7 +46,7 @@ struct FilesHTTPFeature: NodeFeature {
   func start(_ scope: FeatureScope) async throws -> FilesHTTPHandler {
     let service = try await scope.need(FilesFeature.self).service
     let principals = try await scope.need(AccessFeature.self).rules.principals
-    let client = service.connect(as: UUID.random())
+    let client = service.connect(as: PathLocks.gateway)
     scope.onStop { _ in await client.disconnect() }
     var settings = configuration.uploads
     if scope.features.isInCluster { settings.content = try await scope.need(HolderFeature.self).content.node }
@@ -76,6 +76,9 @@ struct FilesPortFeature: NodeFeature {
     FilesHTTPFeature.keyToEnable(in: configuration)
   }
 
+  /// The part of the time for a stop that uploads and downloads get.
+  private static let drainShare = 0.6
+
   private let calls: FollowerReads.Calls
 
   init(_ node: NodeConfiguration, _ context: NodeContext) { calls = PeerMethod("files-state", context.calls) }
@@ -96,11 +99,11 @@ struct FilesPortFeature: NodeFeature {
       deposits: holder.content.node.deposits, time: scope.time, users: { principals.user($0) },
       leading: scope.features.reference(to: FilesHTTPFeature.self) { $0 }.started,
       files: { await reads.begin(for: $0.name, identity: $0.identity, unlessLocked: $1) },
-      forward: { exchange, body throws(HTTPError) in
-        try await relay.forward(&exchange, of: port.server.name, body: body)
-      })
-    try await scope.listen(
-      port.server, as: port.listener, share: FilesHTTPFeature.drainShare, handler: handler)
+      forward: { exchange throws(HTTPError) in try await relay.forward(&exchange, of: port.server.name) },
+      sender: { relay.sender(for: $0, of: port.server.name) })
+    try await scope.listen(port.server, as: port.listener, share: Self.drainShare, handler: handler)
+    // The connections of this port end with the process, so a leader goes on until their transfers are done.
+    scope.provide(HandoverStep { await relay.drain(port.server.name, within: $0 * Self.drainShare) })
   }
 }
 

@@ -24,6 +24,8 @@ final class MountProcesses: Sendable {
   /// By their commands.
   private let children = LockedValue<[[String]: TiedProcess]>([:])
 
+  private let isStopping = LockedValue(false)
+
   /// Takes over the mounts from before a restart. Returns nil on a single node.
   init?(_ node: NodeConfiguration, _ context: NodeContext) throws {
     guard let restart = context.provided(ProcessRestart.self).first, let address = node.addressForMounts
@@ -47,7 +49,13 @@ final class MountProcesses: Sendable {
     // It creates the key.
     _ = try await scope.need(AccessFeature.self)
     await stop(except: commands, scope)
-    scope.onStop { [self] _ in if restart.successor == nil { await stop(except: [], scope) } }
+    @Sendable func unmount() async {
+      isStopping.withLock { $0 = true }
+      if restart.successor == nil { await stop(except: [], scope) }
+    }
+    scope.onStop { _ in await unmount() }
+    // The mounts store their last writes through the port of this node.
+    scope.provide(HandoverStep { _ in await unmount() })
     scope.every(.seconds(1), "files-mounts", after: .zero) { try await self.startMissing(scope) }
     scope.reportHealth { [self] in
       let missing = children.withLock { children in
@@ -58,6 +66,7 @@ final class MountProcesses: Sendable {
   }
 
   private func startMissing(_ scope: FeatureScope) async throws {
+    if isStopping.withLock({ $0 }) { return }
     for command in commands where children.withLock({ $0[command]?.hasEnded ?? true }) {
       if let ending = await children.withLock({ $0.removeValue(forKey: command) })?.reap(
         on: scope.loops.next())

@@ -106,6 +106,6 @@ package struct HistoryFeature: NodeFeature {
     guard let files = scope.features.started(FilesFeature.self) else {
       throw HistoryObstacle("the file system is not running")
     }
-    return isFiles ? files.service : files.service.logCopies
+    return isFiles ? files.service : files.service.durability.logCopies
   }
 }

@@ -13,6 +13,12 @@ package enum Allocator {
     mallopt(M_ARENA_MAX, Int32(EventLoopGroup.coreCount))
   }
 
+  /// Lets the buffers of large reads be used again. Otherwise glibc returns their pages to the kernel, and each read pays for page faults.
+  package static func keepLargeBuffers() {
+    mallopt(M_MMAP_THRESHOLD, 4 << 20)
+    mallopt(M_TRIM_THRESHOLD, 32 << 20)
+  }
+
   /// The bytes that are allocated and not yet freed. Counting them locks each arena in turn.
   static var usedBytes: Int { cmalloc_used_bytes() }
 

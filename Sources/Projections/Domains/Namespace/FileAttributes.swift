@@ -181,3 +181,17 @@ extension AttributeChange {
     return file
   }
 }
+
+extension AttributeChange {
+  /// True if the change gives a directory the owner and the mode that the directory has, as `tar` and `cp -a` do just after setting its
+  /// times. Such a change would only move `ctime` within its second, which POSIX does not require.
+  public func isRedundant(for file: FileAttributes, as caller: Caller, at now: Timestamp) -> Bool {
+    guard file.kind == .directory, !file.inode.isInSnapshot, now.seconds == file.changed.seconds else {
+      return false
+    }
+    // Any other caller may be refused, or clear the set-group-id bit.
+    guard caller.user == 0 || caller.user == file.user && caller.group == file.group else { return false }
+    let present = AttributeChange(mode: file.mode, user: file.user, group: file.group)
+    return present.followed(by: self) == present
+  }
+}

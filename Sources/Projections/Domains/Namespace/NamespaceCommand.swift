@@ -11,6 +11,8 @@ public enum NamespaceCommand: Hashable, Sendable {
   /// Creates a file with its content and moves it to its final name. The inode in the `ContentChange` is
   /// ignored.
   case storeFile(WholeFile, id: UUID, ContentChange)
+  /// Creates all files or none. Each change has its file in `request.creation`.
+  case createFiles([ContentChange])
   case link(InodeNumber, name: ByteBuffer, in: InodeNumber, Caller)
   case unlink(name: ByteBuffer, in: InodeNumber, Caller)
   case removeDirectory(name: ByteBuffer, in: InodeNumber, Caller)
@@ -44,6 +46,7 @@ public enum NamespaceCommand: Hashable, Sendable {
   case recordRun(ServiceRun)
   case recordScrub(ScrubCursor)
   case recordLockHolder(UUID, isPresent: Bool)
+  case recordPathLocks([Varve_Files_V1_PathLockChanged])
   case createSnapshot(String, schedule: String = "", openInodes: Set<InodeNumber> = [])
   case deleteSnapshot(String)
   /// Removes the kept rows of inodes, if no snapshot refers to these rows any more.
@@ -53,7 +56,8 @@ public enum NamespaceCommand: Hashable, Sendable {
   public var subject: InodeNumber {
     switch self {
     case .createRoot, .removeDeleted, .expireNames, .numberDisk, .skipNumbers, .recordRun, .recordScrub,
-      .recordLockHolder, .moveStripe, .createSnapshot, .deleteSnapshot, .pruneSnapshots:
+      .recordLockHolder, .recordPathLocks, .createFiles, .moveStripe, .createSnapshot, .deleteSnapshot,
+      .pruneSnapshots:
       .root
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
       .removeDirectory(_, let directory, _), .restore(_, _, let directory, _, _):
@@ -67,6 +71,10 @@ public enum NamespaceCommand: Hashable, Sendable {
     case .write(let change): change.inode
     }
   }
+}
+
+extension Varve_Files_V1_PathLockChanged: Hashable {
+  public func hash(into hasher: inout Hasher) { hasher.combine(token) }
 }
 
 /// An inode to create.

@@ -54,6 +54,9 @@ struct NamespaceDecider {
     case .recordRun(let run): recordRun(run)
     case .recordScrub(let cursor): recordScrub(cursor)
     case .recordLockHolder(let client, let isPresent): recordLockHolder(client, isPresent)
+    case .recordPathLocks(let changes):
+      .accepted(changes.map { NewEvent(.pathLockChanged($0), about: EventKey.locks) }, reply: Reply())
+    case .createFiles(let files): try await create(files)
     case .createSnapshot(let name, let schedule, let open):
       try await createSnapshot(name, schedule: schedule, openInodes: open)
     case .deleteSnapshot(let name): try await deleteSnapshot(name)

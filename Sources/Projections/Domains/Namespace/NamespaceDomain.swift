@@ -28,6 +28,13 @@ public struct NamespaceDomain: Domain {
     clock = FileClock(time)
   }
 
+  /// A start after a crash reads the last segment, so the segments are short.
+  public var topicSettings: TopicSettings {
+    var settings = TopicSettings()
+    settings.segmentBytes = 32 << 20
+    return settings
+  }
+
   public func key(of command: NamespaceCommand) -> ByteBuffer {
     var key = ByteBuffer(capacity: 8)
     key.append(bigEndian: command.subject.rawValue)
@@ -37,6 +44,7 @@ public struct NamespaceDomain: Domain {
   public func attachments(of command: NamespaceCommand) -> [ByteBuffer] {
     switch command {
     case .write(let content), .storeFile(_, _, let content): content.journaled
+    case .createFiles(let files): files.flatMap(\.journaled)
     default: []
     }
   }

@@ -23,6 +23,7 @@ public enum NamespaceEvent: DomainEvent {
   case runChanged(Varve_Files_V1_RunChanged)
   case scrubbed(Varve_Files_V1_Scrubbed)
   case lockHolderChanged(Varve_Files_V1_LockHolderChanged)
+  case pathLockChanged(Varve_Files_V1_PathLockChanged)
   case snapshotCreated(Varve_Files_V1_SnapshotCreated)
   case snapshotDeleted(Varve_Files_V1_SnapshotDeleted)
   case snapshotsPruned(Varve_Files_V1_SnapshotsPruned)
@@ -48,6 +49,7 @@ public enum NamespaceEvent: DomainEvent {
     .init(Varve_Files_V1_RunChanged.self) { NamespaceEvent.runChanged($0) },
     .init(Varve_Files_V1_Scrubbed.self) { NamespaceEvent.scrubbed($0) },
     .init(Varve_Files_V1_LockHolderChanged.self) { NamespaceEvent.lockHolderChanged($0) },
+    .init(Varve_Files_V1_PathLockChanged.self) { NamespaceEvent.pathLockChanged($0) },
     .init(Varve_Files_V1_SnapshotCreated.self) { NamespaceEvent.snapshotCreated($0) },
     .init(Varve_Files_V1_SnapshotDeleted.self) { NamespaceEvent.snapshotDeleted($0) },
     .init(Varve_Files_V1_SnapshotsPruned.self) { NamespaceEvent.snapshotsPruned($0) })
@@ -73,6 +75,7 @@ public enum NamespaceEvent: DomainEvent {
     case .runChanged(let message): message
     case .scrubbed(let message): message
     case .lockHolderChanged(let message): message
+    case .pathLockChanged(let message): message
     case .snapshotCreated(let message): message
     case .snapshotDeleted(let message): message
     case .snapshotsPruned(let message): message

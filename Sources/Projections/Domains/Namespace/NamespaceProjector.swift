@@ -47,6 +47,13 @@ extension NamespaceDomain {
       try tables.write(
         "UPDATE file_system SET is_running = ?1, chunk_generation = ?2 WHERE single = 1",
         Int64(event.isRunning ? 1 : 0), event.generation)
+    case .pathLockChanged(let event):
+      try tables.write(
+        "DELETE FROM path_locks WHERE token = ?1 OR expires_ms <= ?2", event.token, event.changedMs)
+      guard event.expiresMs > event.changedMs, let stored = try? event.serializedBytes() else { break }
+      try tables.write(
+        "INSERT INTO path_locks (token, expires_ms, event) VALUES (?1, ?2, ?3)", event.token, event.expiresMs,
+        stored)
     case .lockHolderChanged(let event):
       try tables.write("DELETE FROM lock_holders WHERE client = ?1", event.client)
       if event.isPresent { try tables.write("INSERT INTO lock_holders (client) VALUES (?1)", event.client) }
@@ -70,7 +77,8 @@ extension NamespaceEvent {
     case .attributesSet(let event): return [event.inode]
     case .written(let event): return [event.inode]
     case .accessed, .stripesMoved, .namesExpired, .numbersSkipped, .runChanged, .scrubbed,
-      .lockHolderChanged, .diskNumbered, .snapshotCreated, .snapshotDeleted, .snapshotsPruned:
+      .lockHolderChanged, .pathLockChanged, .diskNumbered, .snapshotCreated, .snapshotDeleted,
+      .snapshotsPruned:
       return []
     case .linked(let event): return [event.inode, event.directory]
     case .unlinked(let event): return [event.inode, event.directory]

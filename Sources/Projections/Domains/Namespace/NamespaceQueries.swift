@@ -211,6 +211,13 @@ public struct NamespaceQueries {
     try await tables.rows("SELECT client FROM lock_holders") { row throws(DatabaseError) in try row.take() }
   }
 
+  /// Returns the locks of WebDAV that have not expired by a time, each as its serialized `PathLockChanged`.
+  public func pathLocks(at milliseconds: Int64) async throws(DatabaseError) -> [ByteBuffer] {
+    try await tables.rows("SELECT event FROM path_locks WHERE expires_ms > ?1", milliseconds) {
+      row throws(DatabaseError) in try row.take()
+    }
+  }
+
   public func scrubCursor() async throws(DatabaseError) -> ScrubCursor {
     try await tables.first(
       "SELECT scrub_inode, scrub_stripe, scrub_began_ms FROM file_system WHERE single = 1"

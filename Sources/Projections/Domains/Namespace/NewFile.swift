@@ -9,7 +9,7 @@ public struct NewFile: Hashable, Sendable {
   /// One of the numbers that were reserved for the mount.
   public let inode: InodeNumber
   public var node: NewInode
-  public let name: ByteBuffer
+  public var name: ByteBuffer
   public let directory: InodeNumber
   public let caller: Caller
   public let created: Timestamp
@@ -78,6 +78,25 @@ extension NamespaceDecider {
     var reply = Reply()
     reply.attributes = attributes.message
     return .accepted(events, reply: reply)
+  }
+
+  /// Creates several files, or refuses all of them.
+  func create(_ files: [ContentChange]) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
+    let created = files.compactMap(\.request.creation)
+    // The tables do not show the earlier files of this command.
+    let names = Dictionary(grouping: created, by: \.directory).values.reduce(0) {
+      $0 + Set($1.map(\.name)).count
+    }
+    guard names == files.count, Set(created.map(\.inode)).count == files.count else {
+      throw refuse(.exists, "two new files have the same name or number")
+    }
+    var events: [NewEvent<NamespaceEvent>] = []
+    for (file, content) in zip(created, files) {
+      let decision = try await create(file, with: content)
+      guard case .accepted(let more, _) = decision else { return decision }
+      events += more
+    }
+    return .accepted(events, reply: Reply())
   }
 
   fileprivate func creation(of file: NewFile) async throws(DecisionFailure)

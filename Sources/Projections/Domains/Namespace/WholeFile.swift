@@ -1,7 +1,7 @@
 import Core
 import Database
 import Projections
-import Runtime
+public import Runtime
 
 /// An upload that one command records from its creation to its final name. The gateway has checked the permissions.
 public struct WholeFile: Hashable, Sendable {
@@ -9,7 +9,11 @@ public struct WholeFile: Hashable, Sendable {
   public let rename: Rename
   public let access: FileAccess
 
-  public init(_ rename: Rename, _ access: FileAccess) {
+  /// The modification time that the client has named, or nil for the time of the upload.
+  public let modified: Timestamp?
+
+  public init(_ rename: Rename, _ access: FileAccess, modified: Timestamp? = nil) {
+    self.modified = modified
     self.rename = rename
     self.access = access
   }
@@ -46,6 +50,7 @@ extension NamespaceDecider {
     var attributes = owned.attributes
     var content = content
     content.inode = attributes.inode
+    content.modified = file.modified?.nanoseconds
     var extended = try await userAttributes(replacedBy: names, for: attributes.inode)
     // The file may have inherited an ACL from the staging directory.
     if attributes.acl(.access) != access.acl {

@@ -62,6 +62,8 @@ extension FileService {
       if openFile(command.subject)?.attributes.kind != .file { uses = [(.changeAttributes, command.subject)] }
     case .write(let change):
       if let file = change.request.creation { uses = [(.store(file.inode), file.directory)] }
+    case .createFiles(let files):
+      uses = files.compactMap(\.request.creation).map { (.store($0.inode), $0.directory) }
     default: return []
     }
     for (name, directory) in removed where !leases.table.withLock({ $0.isEmpty }) {
@@ -210,25 +212,54 @@ extension LocalFileOperations: LeaseGranting {
     }
   }
 
-  private func record(_ held: NewFile, content: ByteBuffer, _ mode: OpenMode) async throws(FileOperationError)
-    -> OpenedFile
-  {
+  public func store(closed files: [ClosedFile]) async throws(FileOperationError) -> Bool {
+    guard 1...ClosedFile.batchMaximum.files ~= files.count,
+      files.reduce(0, { $0 + $1.content.count }) <= ClosedFile.batchMaximum.bytes
+    else { return false }
+    do throws(FileOperationError) {
+      try await RequestBarrier.waived { () async throws(FileOperationError) in try await record(files) }
+      return true
+    } catch {
+      try await service.confirmLeadership()
+      service.logger.debug("closed files are left to single calls", ["cause": .error(error)])
+      return false
+    }
+  }
+
+  private func record(_ closed: [ClosedFile]) async throws(FileOperationError) {
+    let files = try closed.map { file throws(FileOperationError) in
+      ClosedFile(try admit(file.new, content: file.content), content: file.content)
+    }
+    for file in files where !hasLease(of: file.new.directory) {
+      try await service.checkPathLocks(against: .name(file.new.name, in: file.new.directory), by: id)
+    }
+    try await service.create(files)
+    for file in files { publish(.name(file.new.name, in: file.new.directory), .inode(file.new.directory)) }
+  }
+
+  /// Checks a file that a mount has created, and returns the file with its ID.
+  private func admit(_ held: NewFile, content: ByteBuffer) throws(FileOperationError) -> NewFile {
     guard service.leases.table.withLock({ $0.hasReserved(held.inode, for: holder) }) else {
       throw FileOperationError(.inputOutput, "the number \(held.inode) is not reserved for this client")
     }
     guard content.count <= DirectoryLease.contentBytesMaximum, held.change.size == nil,
       (held.node.mode | held.node.maskedBits | (held.change.mode ?? 0)) & 0o6000 == 0
     else { throw FileOperationError(.invalid, "a new file is small, and has no privileges") }
+    // Each attempt has its own ID, so that the chunks of a failed attempt can be removed.
+    var named = held
+    named.node.fileID = service.newFileID()
+    return named
+  }
+
+  private func record(_ held: NewFile, content: ByteBuffer, _ mode: OpenMode) async throws(FileOperationError)
+    -> OpenedFile
+  {
+    let new = try admit(held, content: content)
     let key = UUID(high: 0, low: held.inode.rawValue)
     let mode = mode.subtracting([.truncate, .exclusive])
     await service.runningRequests.lock(key)
     defer { service.runningRequests.unlock(key) }
-    // Each attempt has its own ID, so that the chunks of a failed attempt can be removed.
-    var named = held
-    var random = SystemRandomNumberGenerator()
     let now = service.clock.now()
-    named.node.fileID = UUID(version7: now.milliseconds, random: (random.next(), random.next()))
-    let new = named
     let (found, plan) = try await service.read { queries throws(DatabaseError) in
       let plan = try await queries.plan(new, at: now)
       return (try await queries.inode(new.inode), plan)
@@ -263,17 +294,12 @@ extension FileService {
     // While the file clock is ahead of the system clock, a mount cannot compute timestamps that agree with
     // it.
     if clock.now().milliseconds > time.wall.milliseconds + 1 { return false }
-    if namespace.refusal != nil || configuration.isLogShortOfSpace() { return false }
     return configuration.fileBytesMaximum >= UInt64(DirectoryLease.contentBytesMaximum)
-      && !lacksDisks(for: coding, countsSuspect: false)
-      && chunks.placement.capacity(for: coding, on: chunks.disks).freeBytes >= Self.leasingBytesMinimum
+      && space.isAmple(for: coding)
   }
 
-  /// The free space below which no leases are granted.
-  private static let leasingBytesMinimum: UInt64 = 64 << 20
-
   /// Returns the policy of a directory, or of a name in it.
-  fileprivate func coding(of name: ByteBuffer? = nil, in directory: InodeNumber)
+  func coding(of name: ByteBuffer? = nil, in directory: InodeNumber)
     async throws(FileOperationError)
     -> StripeCoding
   {
@@ -288,7 +314,7 @@ extension FileService {
   fileprivate func create(_ new: NewFile, as planned: FileAttributes, with content: ByteBuffer)
     async throws(FileOperationError) -> OpenFile
   {
-    try requireSpaceInLog()
+    try space.requireSpaceInLog()
     var attributes = planned
     attributes.generation = 0
     let policyChanges = policyState.withLock { $0.policyChanges }

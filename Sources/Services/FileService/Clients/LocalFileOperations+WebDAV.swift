@@ -4,6 +4,7 @@ import Database
 import Disk
 public import FileInterface
 public import Namespace
+import Protobuf
 import Runtime
 
 /// Path locks work like the share modes of SMB: a lock and another client's use of a file exclude each other,
@@ -18,8 +19,23 @@ extension LocalFileOperations: WebDAVOperations {
 
   public var pathLocks: PathLocks { service.locks.paths }
 
-  public func updatePathLocks(_ update: (inout PathLocks) -> Void) {
-    service.locks.updatePaths(as: id, update)
+  public func refresh(_ lock: PathLock) async throws(FileOperationError) -> Bool {
+    await service.locks.recordingPaths.lock()
+    defer { service.locks.recordingPaths.unlock() }
+    guard
+      pathLocks.covering(lock.root, at: service.time.monotonic).contains(where: { $0.token == lock.token })
+    else { return false }
+    try await service.record([lock], areRemoved: false)
+    service.locks.updatePaths { $0.refresh(lock) }
+    return true
+  }
+
+  public func unlock(_ locks: [PathLock]) async throws(FileOperationError) {
+    if locks.isEmpty { return }
+    await service.locks.recordingPaths.lock()
+    defer { service.locks.recordingPaths.unlock() }
+    try await service.record(locks, areRemoved: true)
+    service.locks.updatePaths { for lock in locks { $0.remove(lock) } }
   }
 
   public func hasRangeLocks(_ inode: InodeNumber) -> Bool { service.locks.isLocked(inode) }
@@ -35,13 +51,13 @@ extension LocalFileOperations: WebDAVOperations {
     }
     if !used.isEmpty { return .inUse }
     let now = service.time.monotonic
-    if let refusal = service.locks.updatePaths(as: id, { $0.add(lock, at: now) }) { return refusal }
+    if let refusal = service.locks.updatePaths({ $0.add(lock, at: now) }) { return refusal }
     var isGranted = false
-    defer { if !isGranted { updatePathLocks { $0.remove(lock) } } }
+    defer { if !isGranted { service.locks.updatePaths { $0.remove(lock) } } }
     // Changes that were admitted before the lock must finish before the lock's holder reads the file.
     try await service.recallAllLeases()
     try await service.awaitCommands()
-    isGranted = try await usedFiles(under: lock).isEmpty
+    if try await usedFiles(under: lock).isEmpty { isGranted = try await refresh(lock) }
     return isGranted ? nil : .inUse
   }
 
@@ -76,7 +92,7 @@ extension LocalFileOperations: WebDAVOperations {
     let names = file.rename
     publish(reply)
     publish(.name(names.newName, in: names.newDirectory), .inode(names.directory), .inode(names.newDirectory))
-    if !service.chunks.isInCluster { try await JournaledContent(service).syncByCheckpoint() }
+    try await service.durability.sync(service)
     return try reply.changedAttributes()
   }
 
@@ -95,6 +111,47 @@ extension LocalFileOperations: WebDAVOperations {
 }
 
 extension FileService {
+  /// Takes over the locks that an earlier run or leader has granted.
+  func loadPathLocks() async throws(FileOperationError) {
+    let now = time.wall.milliseconds
+    for stored in try await read({ queries throws(DatabaseError) in try await queries.pathLocks(at: now) }) {
+      let event: Varve_Files_V1_PathLockChanged
+      do { event = try Varve_Files_V1_PathLockChanged(serializedBytes: stored) } catch {
+        throw FileOperationError(.inputOutput, "the tables have a malformed lock: \(error)")
+      }
+      // A clock that was set back must not extend the lock beyond its timeout.
+      let left = event.expiresMs - max(now, event.changedMs)
+      let lock = PathLock(
+        token: event.token,
+        root: [UInt8](event.path).split(separator: UInt8(ascii: "/")).map { ByteBuffer($0) },
+        isDirectory: event.isDirectory, isExclusive: event.isExclusive, isDeep: event.isDeep,
+        user: event.user,
+        owner: event.owner, expiry: time.monotonic.advanced(by: .milliseconds(left)))
+      locks.updatePaths { $0.insert(lock) }
+    }
+  }
+
+  fileprivate func record(_ locks: [PathLock], areRemoved: Bool) async throws(FileOperationError) {
+    let events = locks.map { lock in
+      var event = Varve_Files_V1_PathLockChanged()
+      event.token = lock.token
+      event.changedMs = time.wall.milliseconds
+      if areRemoved { return event }
+      event.expiresMs = event.changedMs + Int64(lock.expiry.since(time.monotonic) / .milliseconds(1))
+      for name in lock.root {
+        event.path.append(UInt8(ascii: "/"))
+        event.path.append(name)
+      }
+      event.isDirectory = lock.isDirectory
+      event.isExclusive = lock.isExclusive
+      event.isDeep = lock.isDeep
+      event.user = lock.user
+      event.owner = lock.owner
+      return event
+    }
+    _ = try await submit(.recordPathLocks(events))
+  }
+
   /// Returns a lock of another client that forbids a change. While there are no path locks, the check needs
   /// no query.
   func pathLock(against change: FileSystemChange, by client: UUID) async throws(FileOperationError)

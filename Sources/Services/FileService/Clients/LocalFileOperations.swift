@@ -93,7 +93,9 @@ public final class LocalFileOperations: FileOperations {
         if found.file.inode != inode || !found.mode.contains(.write) { throw FileOperationError(.invalid) }
         // A client that reconnects after a restart repeats truncations that it has acknowledged, which must
         // not fail.
-        if change.size == 0 && !found.mode.contains(.reopen) { try await service.checkReplacing(found.file) }
+        if change.size == 0 && !found.mode.contains(.reopen) {
+          try await service.space.checkReplacing(found.file)
+        }
         state.withLock { $0.handles[handle]?.isFlushed = false }
       }
       try await resize(inode, to: change, isOpen: handle != nil, as: caller)
@@ -118,7 +120,7 @@ public final class LocalFileOperations: FileOperations {
       if let file = service.openFile(inode),
         rest.modified != nil || !file.withBuffer({ $0.holdsOnlyTruncation })
       {
-        try await service.checkEarlyTruncation(of: file)
+        try await service.space.checkEarlyTruncation(of: file)
         try await service.commit(file)
       }
       let changed = try await service.change(.setAttributes(rest, inode, caller), by: id)
@@ -299,11 +301,9 @@ public final class LocalFileOperations: FileOperations {
     _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
   ) async throws(FileOperationError) -> OpenedFile {
     if node.kind != .file { throw FileOperationError(.invalid) }
-    // In a cluster, an unreachable node might already have a folder with the same name.
-    let folderPath = service.chunks.isInCluster ? nil : node.path
-    if folderPath != nil { await service.openFiles.choosingFolder.lock() }
-    defer { if folderPath != nil { service.openFiles.choosingFolder.unlock() } }
-    let folder = if let folderPath { try await service.unusedFolder(for: folderPath) } else { "" }
+    if node.path != nil { await service.openFiles.choosingFolder.lock() }
+    defer { if node.path != nil { service.openFiles.choosingFolder.unlock() } }
+    let folder = if let path = node.path { try await service.unusedFolder(for: path) } else { "" }
     var inode: StoredInode
     do {
       inode = StoredInode(
@@ -340,7 +340,7 @@ public final class LocalFileOperations: FileOperations {
     if mode.contains(.truncate) {
       do {
         let file = try handle(opened.handle).file
-        if mode.contains(.write) { try await service.checkReplacing(file) }
+        if mode.contains(.write) { try await service.space.checkReplacing(file) }
         try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
         if mode.contains(.write) {
           try await beginReplacing(file)
@@ -415,6 +415,12 @@ public final class LocalFileOperations: FileOperations {
     async throws(FileOperationError) -> ByteBuffer
   {
     try await service.read(try await beginReading(handle), at: offset, count: count)
+  }
+
+  public func seek(_ handle: FileHandle, from offset: UInt64, toHole: Bool) async throws(FileOperationError)
+    -> UInt64
+  {
+    try await service.seek(in: try file(of: handle), from: offset, toHole: toHole)
   }
 
   public func prefetch(_ handle: FileHandle, count: Int) async -> ByteBuffer? {
@@ -492,7 +498,7 @@ public final class LocalFileOperations: FileOperations {
     try await service.commit(found.file)
     state.withLock { $0.handles[handle]?.isFlushed = true }
     await service.writeIndex(of: found.file)
-    try await JournaledContent(service).sync()
+    try await service.durability.sync(service)
     try service.openFiles.discarded.report(found.file.inode)
   }
 
@@ -527,7 +533,7 @@ public final class LocalFileOperations: FileOperations {
       }
       failure = failure ?? service.openFiles.discarded.error(of: inode)
     }
-    try await JournaledContent(service).sync()
+    try await service.durability.sync(service)
     if let failure { throw failure }
   }
 

@@ -30,9 +30,6 @@ final class LockTable: Sendable {
 
   private struct State: ~Copyable {
     var paths = PathLocks()
-    /// The client ID of the WebDAV gateway. Path locks do not apply to the gateway, which checks lock tokens
-    /// itself.
-    var pathsClient: UUID?
     /// The number of writable handles and pending range lock requests, for each file and client.
     var uses: [Use: Int] = [:]
     var files: [InodeNumber: File] = [:]
@@ -63,17 +60,14 @@ final class LockTable: Sendable {
 
   var paths: PathLocks { state.withLock { $0.paths } }
 
-  /// Returns the path locks that apply to a client, or nil if there never were any or the client is the
-  /// WebDAV gateway.
-  func paths(binding client: UUID) -> PathLocks? {
-    state.withLock { $0.pathsClient == nil || $0.pathsClient == client ? nil : $0.paths }
-  }
+  /// Held while a change of path locks is recorded, so that the log gets the changes in their order.
+  let recordingPaths = AsyncMutex()
 
-  func updatePaths<Output: Sendable>(as client: UUID, _ update: (inout PathLocks) -> Output) -> Output {
-    state.withLock { state in
-      state.pathsClient = client
-      return update(&state.paths)
-    }
+  /// Returns the path locks that apply to a client, or nil for the WebDAV gateway.
+  func paths(binding client: UUID) -> PathLocks? { client == PathLocks.gateway ? nil : paths }
+
+  func updatePaths<Output: Sendable>(_ update: (inout PathLocks) -> Output) -> Output {
+    state.withLock { update(&$0.paths) }
   }
 
   /// Prevents other clients from taking a path lock on a file until `endUse`.

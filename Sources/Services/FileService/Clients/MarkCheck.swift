@@ -24,9 +24,10 @@ struct MarkCheck {
 }
 
 extension FileAdministrator {
+  public var keepsEveryCommit: Bool { service.durability.keepsEveryCommit }
+
   public var mark: LogMark? {
-    // In a cluster no change that has returned can be lost.
-    if service.chunks.isInCluster { return nil }
+    if keepsEveryCommit { return nil }
     return LogMark(
       start: service.runStart.withLock { $0.startOffset }, synced: service.checkpointer.syncedOffset,
       end: service.checkpointer.end, time: service.time.wall.milliseconds)

@@ -11,48 +11,8 @@ import Projections
 import Runtime
 import Topology
 
-/// The behavior of the service on the leader of a cluster.
-///
-/// An event is committed before its command returns, so no change that was acknowledged can be lost.
+/// The parts of the service that other nodes of a cluster use.
 extension FileService {
-  /// The lowest stripe version in a cluster. It is above all versions of a single node, which count
-  /// microseconds.
-  private static let firstVersionInCluster: UInt64 = 1 << 62
-  /// The position of the leader epoch in a stripe version. The lower bits count the stripes of one leader.
-  private static let epochShift: UInt64 = 40
-
-  /// Takes over from the last leader. Call it in place of `start`.
-  ///
-  /// - Parameters:
-  ///   - epoch: the leader epoch. It is part of each new version, so that two leaders never write chunks with the same name.
-  ///   - mayLackEvents: true if the cluster has been recovered from a disaster.
-  public func takeOver(epoch: UInt32, mayLackEvents: Bool) async throws(FileOperationError) {
-    guard epoch < Self.firstVersionInCluster >> Self.epochShift else {
-      throw FileOperationError(
-        .outOfRange, "the leader epoch \(epoch) does not fit into the versions of stripes")
-    }
-    try await JournaledContent(self).load()
-    // The single node that has founded the cluster may have crashed before.
-    let crashed = try await lastRun().flatMap { $0.isRunning ? $0.generation : nil }
-    try await skipLostNumbers(hasCrashed: crashed != nil, isRecovery: mayLackEvents)
-    if let crashed { _ = try await submit(.recordRun(ServiceRun(generation: crashed, isRunning: false))) }
-    stripeIO.newVersion(after: Self.firstVersionInCluster + UInt64(epoch) << Self.epochShift)
-    runStart.withLock { $0.isOfRecoveredCluster = mayLackEvents }
-    try await beginServing()
-  }
-
-  /// Throws EINTR if another node may have taken over. Clients then retry their requests on the new leader.
-  ///
-  /// Call it before reporting a failure too, since to a partitioned leader all other nodes appear to have
-  /// failed.
-  func confirmLeadership() async throws(FileOperationError) {
-    guard chunks.isInCluster else { return }
-    // The request's own barrier may be older than the failure or the lock.
-    do { try await RequestBarrier.scope(passesOnce: false) { try await namespace.passBarrier() } } catch {
-      throw FileOperationError(.interrupted, "\(error)")
-    }
-  }
-
   /// A file with writes that only the leader's memory has.
   package struct WrittenFile: Codable, Sendable {
     package let inode: UInt64
@@ -99,6 +59,10 @@ extension FileService {
       try check(file.rename.newName, in: file.rename.newDirectory, file.access.user)
     case .write(let change):
       if let file = change.request.creation { try check(file.name, in: file.directory, file.caller.user) }
+    case .createFiles(let files):
+      for file in files.compactMap(\.request.creation) {
+        try check(file.name, in: file.directory, file.caller.user)
+      }
     default: break
     }
   }
@@ -106,10 +70,10 @@ extension FileService {
   /// True if the chunk was written in the log's current generation, so that the log must refer to the chunk
   /// if it is in use. The log may have lost the events of an earlier generation.
   func isOfOwnGeneration(_ chunk: FoundChunk) -> Bool {
-    guard let generation = chunks.generation, logCopies?.divergence == nil else { return false }
+    guard let generation = chunks.generation, logCopies?.standing != .contradicted else { return false }
     // A chunk with a torn header is of no use to a recovery either.
     guard case .success(let header) = chunk.header else {
-      return !chunks.isInCluster || chunk.name.version >= Self.firstVersionInCluster
+      return chunk.name.version >= runStart.withLock { $0.lowestVersion }
     }
     return header.description.generation == generation
   }

@@ -58,7 +58,7 @@ extension FileService {
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     if file.isClosed { throw FileOperationError(.stale) }
-    try requireSpaceInLog(for: file)
+    try space.requireSpaceInLog(for: file)
     try await refreshPolicy(of: file)
     if file.withBuffer({ $0.uncommittedStripes }) >= Self.stripesPerEvent { try await commitLocked(file) }
     let stripeBytes = Int(file.withBuffer { $0.beginChange() })
@@ -69,7 +69,7 @@ extension FileService {
     // A cancellation would keep the chunks of a failed attempt from being removed.
     let stripes = try await (EventLoop.current ?? group.next()).runUncancelled {
       [self] () throws(FileOperationError) in
-      try await map(planned) { [self] new -> StoredStripe? in
+      try await map(planned) { [self] new -> UnsyncedStripe? in
         do {
           return try await chunks.write(new) {
             try await content.store(from: start + Int(new.offset - offset), at: $0)
@@ -83,8 +83,13 @@ extension FileService {
     let kept = stripes.prefix { $0 != nil }.compactMap(\.self)
     let now = clock.now()
     if !kept.isEmpty { file.noteWriter() }
-    file.withBuffer { for stripe in kept { $0.append(FileStripe(stripe), time: now) } }
-    garbage.add(stripes.dropFirst(kept.count).compactMap(\.self))
+    file.state.withLock { state in
+      for written in kept {
+        state.buffer.append(FileStripe(written.stripe), time: now)
+        state.unsynced[written.stripe.index] = written
+      }
+    }
+    garbage.add(stripes.dropFirst(kept.count).compactMap { $0?.stripe })
     counters.writtenBytes.add(kept.count * stripeBytes, ordering: .relaxed)
     return kept.count * stripeBytes
   }

@@ -65,7 +65,7 @@ extension FileAdministrator {
       throw FileOperationError(.inputOutput, "looking for a request failed: \(error)")
     }
     let isRecent = time.nanoseconds > service.time.wall.nanoseconds - RecordedRequest.lifetimeNanoseconds
-    return isRecent && service.chunks.isInCluster && service.namespace.refusal == nil
+    return isRecent && keepsEveryCommit && service.namespace.refusal == nil
       ? .notExecuted : .unknown
   }
 }

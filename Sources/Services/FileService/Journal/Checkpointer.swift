@@ -61,7 +61,6 @@ final class Checkpointer: Sendable {
 
   /// Syncs the journal and its copies in one round. Returns false if a checkpoint has to take the place of the copies.
   func syncJournal() async -> Bool {
-    if chunks.isInCluster { return true }
     let needed = end
     await syncing.lock()
     defer { syncing.unlock() }

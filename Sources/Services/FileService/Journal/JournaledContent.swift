@@ -80,27 +80,11 @@ struct JournaledContent {
     return nil
   }
 
-  /// Makes all commits survive a power failure, and the loss of the data directory.
-  func sync() async throws(FileOperationError) {
-    if await !service.checkpointer.syncJournal() { try await syncByCheckpoint() }
-  }
-
   /// Makes all commits durable with a checkpoint. Throws if the disks refuse the content of any file, because
   /// the log copies then receive no events at all.
   func syncByCheckpoint() async throws(FileOperationError) {
     await store()
-    // To free space, replaced content is removed first and deleted files second, as for a write.
-    let purges = service.maintenance.purges.withLock { $0 }
-    if chunks.isContentOnlyInJournal {
-      await service.checkpointer.run()
-      await chunks.checkDisks()
-      await store()
-    }
-    if chunks.isContentOnlyInJournal,
-      await service.makeSpace(forStripeOf: ChunkStore.deferredBytesMaximum, after: purges)
-    {
-      await store()
-    }
-    guard try await service.checkpointer.sync() else { throw FileService.tooFewDisks }
+    await service.space.reclaimForJournal()
+    guard try await service.checkpointer.sync() else { throw SpaceKeeper.tooFewDisks }
   }
 }

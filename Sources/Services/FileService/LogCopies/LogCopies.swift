@@ -5,7 +5,7 @@ public import EventLog
 import FileInterface
 import Namespace
 public import Observability
-import Projections
+public import Projections
 public import Runtime
 
 /// Keeps copies of the topics `files` and `cluster` on the disks of the chunks, so that names survive the loss of the data
@@ -16,6 +16,26 @@ public import Runtime
 public final class LogCopies: Sendable {
   /// The copies of all topics on a disk.
   private typealias Copy = [TopicCopy]
+
+  /// A disk's copy of `files`, as the node has found it.
+  private enum Replica {
+    /// The copy has no events, and so shows nothing about the log.
+    case empty
+    /// The log has all events of the copy.
+    case follows
+    /// The copy had events that the log lacks.
+    case diverged
+  }
+
+  /// Whether the disks show that the log is current. Nothing is removed on the word of a log that may be an old backup.
+  enum Standing {
+    /// Every disk has been compared with the log, and no disk has seen events that the log lacks.
+    case confirmed
+    /// A disk has been missing since the start, and may have seen newer events.
+    case unconfirmed
+    /// A disk has seen events that the log lacks.
+    case contradicted
+  }
 
   private struct Failure {
     let cause: String
@@ -37,11 +57,8 @@ public final class LogCopies: Sendable {
     var failures: [DiskNumber: Failure] = [:]
     /// The time at which copies that have stopped at an unreadable topic retry the topic.
     var logRetry: MonotonicInstant?
-    /// True after a comparison has found a copy of `files` that the log contains, or any copy that it does not contain.
-    var hasMatched = false
-    var hasDiffered = false
-    /// The disks on which the log contains the copy of `files`, or that have none.
-    var agreeing: Set<DiskNumber> = []
+    /// The result of comparing each disk's copy of `files` with the log. A disk that has been missing since the start has none.
+    var replicas: [DiskNumber: Replica] = [:]
     /// The copies of `files` that were set aside, in this run or an earlier one.
     var setAside: [DiskNumber: [FilePath]] = [:]
   }
@@ -128,34 +145,27 @@ public final class LogCopies: Sendable {
     state.withLock { $0.current }.values.joined().compactMap(\.logFailure).first
   }
 
-  /// True if copies were found, and the log has all their events. They may be outdated.
-  var matchesLog: Bool { state.withLock { $0.hasMatched } && !contradictsLog }
+  var standing: Standing {
+    if divergence != nil { return .contradicted }
+    return unconfirmedDisks.isEmpty ? .confirmed : .unconfirmed
+  }
 
-  /// True if the log has lost no synced events: it matches the copies, no missing disk may have a newer copy,
-  /// and no repair has given up events.
-  func confirmsLog() async -> Bool {
-    guard matchesLog, unconfirmedDisks.isEmpty,
-      let files = partitions.first(where: { $0.topic == .files })?.partition
-    else { return false }
+  /// True if some disk had events of this log when it was compared. Without such a witness, the standing
+  /// says nothing about earlier runs.
+  var hasWitness: Bool { state.withLock { $0.replicas.values.contains(.follows) } }
+
+  /// True if `varve log repair` has given up no events of `files`.
+  func isLogWithoutGaps() async -> Bool {
+    guard let files = partitions.first(where: { $0.topic == .files })?.partition else { return false }
     // An unreadable list of gaps confirms nothing.
     let gaps = try? await readUnlessStalled { try? KnownGaps.load(files.directory).gaps }
     return (gaps ?? nil) == KnownGaps.none
   }
 
-  /// The names of the disks that have been missing since the start, or whose copy differs from the log.
-  var unconfirmedDisks: [String] {
-    let agreeing = state.withLock { $0.agreeing }
-    return chunks.disks.filter { !agreeing.contains($0.number) }.map(\.id)
+  private var unconfirmedDisks: [String] {
+    let replicas = state.withLock { $0.replicas }
+    return chunks.disks.filter { replicas[$0.number] ?? .diverged == .diverged }.map(\.id)
   }
-
-  /// True if the log may be an old backup: all current copies may be on disks that have been missing since
-  /// the start, a copy with other events was set aside, or a disk has seen other events.
-  var doubtsLog: Bool {
-    unconfirmedDisks.count >= wanted || divergence != nil
-  }
-
-  /// True if a disk has or has seen events that the log lacks.
-  var contradictsLog: Bool { state.withLock { $0.hasDiffered } || ends.contradictLog }
 
   private var onlineDisks: [DiskInfo] { chunks.disks.filter { $0.state == .online } }
 
@@ -428,15 +438,11 @@ public final class LogCopies: Sendable {
     let files = try chunks.logCopy(on: disk)
     if topic == .files { try await ends.examine(disk) }
     if case .contained(let end) = try await partition.compare(withCopy: files, of: topic) {
-      if topic == .files {
-        state.withLock { state in
-          state.agreeing.insert(disk)
-          if end.next > partition.extent().first.value { state.hasMatched = true }
-        }
-      }
+      let replica: Replica = end.next > partition.extent().first.value ? .follows : .empty
+      if topic == .files { state.withLock { $0.replicas[disk] = replica } }
       return end
     }
-    state.withLock { $0.hasDiffered = true }
+    if topic == .files { state.withLock { $0.replicas[disk] = .diverged } }
     let aside = "\(topic.asidePrefix)\(time.wall.milliseconds)"
     try await files.setAside(topic, as: aside)
     // The copy that was set aside has the changes, and is reported until the operator deals with it.
@@ -531,7 +537,7 @@ public final class LogCopies: Sendable {
     defer { updating.unlock() }
     for disk in onlineDisks.map(\.number) {
       do { if try await chunks.logCopy(on: disk).hasFailureMark() { return true } } catch {
-        state.withLock { _ = $0.agreeing.remove(disk) }
+        state.withLock { $0.replicas[disk] = nil }
         recordFailure(of: disk, "\(error)", retryAfter: .zero)
         await forget([disk])
       }
@@ -606,5 +612,18 @@ public final class LogCopies: Sendable {
       for segment in segments { try await topic.rewrite(segment) }
     }
     return rewritten.values.allSatisfy { $0 != nil }
+  }
+}
+
+extension LogCopies: HistoryDependent {
+  /// Throws unless the events before `offset` may be deleted. Without these events, a returning disk could
+  /// not show that it has seen different events. A recovery also needs the baseline on the disks.
+  public func release(before offset: LogOffset) async throws {
+    if let divergence { throw HistoryObstacle(divergence) }
+    if case let disks = unconfirmedDisks, !disks.isEmpty {
+      throw HistoryObstacle(
+        "the disks \(disks.joined(separator: ", ")) have not confirmed the log since the start")
+    }
+    try await requireDurable()
   }
 }

@@ -34,9 +34,6 @@ final class LogEnds: Sendable {
 
   var durableEnd: Int64 { files.extent().end.value }
 
-  /// True if a disk was used with changes that the log lacks.
-  var contradictLog: Bool { state.withLock { !$0.foreign.isEmpty } }
-
   /// A description for operators while the ends contradict the log.
   var contradiction: String? {
     let foreign = state.withLock { $0.foreign }

@@ -300,7 +300,8 @@ extension FileService {
     let started = runStart.withLock { $0.started }
     try await scanUnnamedChunks(pace: pace) { chunk, disk throws(FileOperationError) in
       let isLeak = removal != .none && isOfOwnGeneration(chunk)
-      let collects = chunks.isInCluster ? removal != .none : isLeak && chunk.modified < started
+      // If the log may lose commits, a young chunk may belong to a commit that is still to be repeated.
+      let collects = durability.keepsEveryCommit ? removal != .none : isLeak && chunk.modified < started
       guard collects || chunk.modified.nanoseconds < latest,
         let isRemoved = try await examine(
           chunk, removing: isLeak ? .all : removal)

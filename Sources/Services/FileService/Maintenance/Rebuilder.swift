@@ -184,7 +184,7 @@ public struct Rebuilder: Sendable {
       if exchange(&readBytes, with: service.counters.readBytes.load(ordering: .relaxed)) != readBytes {
         lastRead = now
       }
-      let yields = chunks.isInCluster && lastRead.map { now.since($0) < .seconds(1) } == true
+      let yields = lastRead.map { now.since($0) < .seconds(1) } == true
       let largest = activity == .rebuilding ? service.checkedStripesMaximum : FileService.batchMaximum.stripes
       let stripesMaximum = yields ? Self.stripesBesideReaders : largest
       while batch.count < stripesMaximum, contentBytes < FileService.batchMaximum.bytes,

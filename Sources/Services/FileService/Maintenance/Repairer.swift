@@ -320,9 +320,8 @@ extension FileService {
   /// disks.
   static let batchMaximum = (stripes: 32, bytes: 32 << 20)
 
-  /// The batch size for checks and repairs. It is larger on a single node, where a disk examines a batch with
-  /// one call.
-  var checkedStripesMaximum: Int { chunks.isInCluster ? Self.batchMaximum.stripes : 256 }
+  /// The batch size for checks and repairs.
+  var checkedStripesMaximum: Int { 256 }
 
   /// Returns the next stripes, as many as are worked on at the same time.
   func batch(after last: StripeID, maximum: Int = FileService.batchMaximum.stripes)

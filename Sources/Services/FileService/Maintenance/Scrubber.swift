@@ -85,7 +85,7 @@ public struct Scrubber: Sendable {
   /// Collects orphans whenever a disk arrives. Orphans come from a crash, a failover, or requests to a disk
   /// that did not respond, and disks arrive after each of these events.
   private func collectAfterArrivals() async {
-    let mayHaveOrphans = service.chunks.isInCluster || service.runStart.withLock { $0.followsCrash }
+    let mayHaveOrphans = service.runStart.withLock { $0.mayHaveOrphans }
     var collected = mayHaveOrphans ? 0 : service.chunks.diskArrivals
     let job = PeriodicJob("files-orphans", every: min(policy.quickInterval, Self.delayMaximum), time: time)
     await job.run(logger: service.logger) {
@@ -158,10 +158,8 @@ public struct Scrubber: Sendable {
         "chunks found that the log does not know",
         [
           "chunks": .int(kept),
-          "hint": service.chunks.isInCluster
-            ? "they are older than the cluster or its last recovery; if no file is missing, varve files repair --orphans removes them"
-            : "varve files salvage exports their content; if no file is missing, repair --orphans removes the chunks"
-            ,
+          "hint":
+            "they may be left of lost changes, whose content varve files salvage exports; if no file is missing, varve files repair --orphans removes them",
         ])
     }
   }

@@ -197,7 +197,7 @@ package struct StripeBackup: Sendable {
     // Otherwise deleted files would expire while their stripes are written.
     await service.maintenance.reclaiming.lock()
     defer { service.maintenance.reclaiming.unlock() }
-    try await service.skipLostNumbers(hasCrashed: false, isRecovery: true)
+    try await service.skipLostNumbers(hasCrashed: false, mayLackSyncedEvents: true)
     var last = StripeID.start
     var incomplete = Set<InodeNumber>()
     // The old and the new versions of the restored stripes. A shared stripe is written once, and changes in

@@ -28,9 +28,9 @@ extension FileService {
     let (end, overflow) = offset.addingReportingOverflow(UInt64(bytes.count))
     if overflow || end > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
     if file.isClosed { throw FileOperationError(.stale) }
-    try requireSpaceInLog(for: file)
+    try space.requireSpaceInLog(for: file)
     try await refreshPolicy(of: file)
-    try checkParity(of: file.coding)
+    try space.checkParity(of: file.coding)
     var position = offset
     var rest = bytes
     while !rest.isEmpty {
@@ -82,7 +82,11 @@ extension FileService {
   /// change stays in the buffer, since its event may have been recorded.
   func resize(_ file: OpenFile, to size: UInt64) async throws(FileOperationError) {
     if size > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
-    if size == 0 { try await checkEmptying(file) } else { try await checkEarlyTruncation(of: file) }
+    if size == 0 {
+      try await space.checkEmptying(file)
+    } else {
+      try await space.checkEarlyTruncation(of: file)
+    }
     let admitted = try await admitChange(of: file)
     defer { openFiles.changing.release(admitted) }
     await file.mutex.lock()
@@ -95,7 +99,7 @@ extension FileService {
     let now = clock.now()
     var last: FileStripe?
     if length > 0 {
-      try checkParity(of: file.coding)
+      try space.checkParity(of: file.coding)
       file.withBuffer { $0.forgetFreshNames() }
       let kept = try await content(0..<length, of: index, in: file)
       if !kept.isEmpty {
@@ -132,8 +136,8 @@ extension FileService {
     if mode & ~0x13 != 0 || (removes && !keepsSize) { throw FileOperationError(.notSupported) }
     if range.isEmpty { throw FileOperationError(.invalid) }
     if range.upperBound > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
-    try await checkEarlyTruncation(of: file)
-    if !removes { try await checkSpace(for: range, of: file) }
+    try await space.checkEarlyTruncation(of: file)
+    if !removes { try await space.checkSpace(for: range, of: file) }
     let admitted = try await admitChange(of: file)
     defer { openFiles.changing.release(admitted) }
     if zeroes || removes { try await limitBuffers(beforeWriting: file) }
@@ -149,37 +153,6 @@ extension FileService {
     }
     // The change is committed at once, because clients do not repeat fallocate(2) after a crash.
     if removes || zeroes || extends { try await commitRequest(to: file) }
-  }
-
-  /// Throws ENOSPC if a range could not be filled now. No space is reserved, since each write makes new
-  /// chunks anyway.
-  private func checkSpace(for range: Range<UInt64>, of file: OpenFile) async throws(FileOperationError) {
-    let attributes = file.attributes
-    let coding = file.coding
-    let existing = range.clamped(to: 0..<attributes.size)
-    let needed = UInt64(range.count) - min(attributes.storedBytes, UInt64(existing.count))
-    var free: UInt64 { chunks.placement.capacity(for: coding, on: chunks.disks).freeBytes }
-    if needed <= free { return }
-    // The capacity does not cover writes that wait for a suspect disk, or that may have less parity.
-    let hasFullDisk = chunks.disks.contains { $0.takesWrites && $0.isFull(for: coding.stripeBytes) }
-    if free == 0 && !hasFullDisk && !lacksDisks(for: coding) { return }
-    // Deleted files are purged when the disks are full, and so is the content that is being replaced.
-    var reclaimable: UInt64 = 0
-    if canReclaimSpace {
-      reclaimable = try await read(isBrief: false) { queries throws(DatabaseError) in
-        try await queries.deletedBytes()
-      }
-      if file.withBuffer({ $0.replacesContent }) {
-        reclaimable += try await inode(file.inode).attributes.storedBytes
-      }
-    }
-    if needed <= free + reclaimable { return }
-    // Chunks that were replaced take space until a checkpoint.
-    await checkpointer.run()
-    await chunks.checkDisks()
-    if needed > free + reclaimable {
-      throw FileOperationError(.noSpace, "\(needed) bytes are needed, and \(free) free")
-    }
   }
 
   /// Makes a range read as zeros. Stripes within it are removed.
@@ -281,14 +254,14 @@ extension FileService {
     let former = layers[index]
     let proposed = stripeIO.newVersion(after: former?.origin == nil ? former?.version ?? 0 : 0)
     let (attributes, coding, written) = file.withBuffer { ($0.attributes, $0.coding, $0.written) }
-    let version =
-      chunks.isInCluster ? proposed : file.withBuffer { $0.version(of: index, proposed: proposed) }
+    let hasOwnFolder = !FolderHash.isPrefix(file.folder)
+    let version = hasOwnFolder ? file.withBuffer { $0.version(of: index, proposed: proposed) } : proposed
     let isWholeFile = index == 0 && attributes.size <= coding.stripeBytes
     let sharesStripes = isWholeFile ? false : try await isCopy(file)
     let stripe = NewStripe(
       fileID: file.fileID, folder: file.folder, index: index, version: version,
       offset: StripeIndex.offset(of: index, stripeBytes: UInt64(coding.stripeBytes)),
-      coding: FolderHash.isPrefix(file.folder) ? coding.reduced(for: buffer.count) : coding,
+      coding: hasOwnFolder ? coding : coding.reduced(for: buffer.count),
       description: FileDescription(
         fileBytes: state?.size ?? attributes.size,
         owner: attributes.ownerInChunks,
@@ -296,37 +269,17 @@ extension FileService {
         stripeVersion: version, storedBytes: isWholeFile ? nil : attributes.storedBytes,
         sharesStripes: sharesStripes, mergedLayers: merges ? layers.values.fingerprint : nil))
     let unsynced: UnsyncedStripe
-    do { unsynced = try await writeChunks(buffer, of: stripe, defers: defers) } catch {
-      try await confirmLeadership()
-      logger.warning(
-        "storing a stripe failed", ["inode": .describing(file.inode), "cause": .describing(error)])
-      throw FileOperationError(error)
+    do throws(ChunkError) {
+      unsynced = try await space.reclaiming(forStripeOf: buffer.count) { () throws(ChunkError) in
+        try await stripeIO.write(buffer, as: stripe, defers: defers)
+      }
+    } catch {
+      throw try await failure(ofStoring: file, error)
     }
     file.state.withLock { $0.unsynced[index] = unsynced }
     return FileStripe(unsynced.stripe)
   }
 
-  /// Writes the chunks of a stripe. If the disks are full, deleted files are purged.
-  private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe, defers: Bool)
-    async throws(ChunkError)
-    -> UnsyncedStripe
-  {
-    var hasRemovedUnused = false
-    while true {
-      let purges = maintenance.purges.withLock { $0 }
-      do {
-        return try await stripeIO.write(buffer, as: stripe, defers: defers)
-      } catch {
-        guard case .placement = error else { throw error }
-        if !hasRemovedUnused && chunks.disks.contains(where: { $0.isFull(for: buffer.count) }) {
-          await removeUnused()
-          hasRemovedUnused = true
-        } else if !(await makeSpace(forStripeOf: buffer.count, after: purges)) {
-          throw error
-        }
-      }
-    }
-  }
 }
 
 // MARK: Committing
@@ -340,17 +293,6 @@ extension AttributeChange {
     return wider != 0 || user ?? file.user != file.user || group ?? file.group != file.group
   }
 
-  /// True if the change gives a directory the owner and the mode that the directory has, as `tar` and `cp -a` do just after setting its
-  /// times. Such a change would only move `ctime` within its second, which POSIX does not require.
-  func isRedundant(for file: FileAttributes, as caller: Caller, at now: Timestamp) -> Bool {
-    guard file.kind == .directory, !file.inode.isInSnapshot, now.seconds == file.changed.seconds else {
-      return false
-    }
-    // Any other caller may be refused, or clear the set-group-id bit.
-    guard caller.user == 0 || caller.user == file.user && caller.group == file.group else { return false }
-    let present = AttributeChange(mode: file.mode, user: file.user, group: file.group)
-    return present.followed(by: self) == present
-  }
 }
 
 extension FileService {
@@ -366,11 +308,7 @@ extension FileService {
   /// Like `commit`, for a caller that holds the mutex of the file.
   func commitLocked(_ file: OpenFile) async throws(FileOperationError) {
     if !file.isModified { return }
-    if file.state.withLock({ $0.isReplacementRefused && $0.buffer.awaitsContent }) {
-      try requireSpaceInLog()
-      if lacksDisks(for: file.coding, countsSuspect: false) { throw Self.tooFewDisks }
-      try await requireSpaceForReplacement(of: file)
-    }
+    try await space.checkCommit(of: file)
     let provenance = Provenance.current
     // The commit must not be cancelled: the writes were acknowledged, perhaps to clients other than the
     // caller.
@@ -382,73 +320,10 @@ extension FileService {
   }
 
   private func storeAndCommit(_ file: OpenFile) async throws(FileOperationError) {
-    do throws(FileOperationError) { try await storeDirty(of: file) } catch {
-      // The new content may fit only after the old content has been removed.
-      guard error.number == .noSpace, lacksOnlySpace(for: file.coding),
-        let truncation = file.withBuffer({ $0.beginCommitOfTruncation() }),
-        try await fitsInPlaceOfOldContent(file)
-      else { throw error }
-      try await commit(truncation, of: file)
+    try await space.replacingOldContent(of: file) { () throws(FileOperationError) in
       try await storeDirty(of: file)
     }
     try await commit(file.withBuffer { $0.beginCommit() }, of: file)
-  }
-
-  /// Commits the stored beginning of a file that has outgrown the disks, as a local disk would keep it, since
-  /// content such as a live recording cannot be written again. The caller holds the mutex, and is about to
-  /// discard the buffer.
-  func commitStoredPart(of file: OpenFile) async {
-    guard lacksOnlySpace(for: file.coding), let end = file.withBuffer({ $0.storedEnd }) else { return }
-    do {
-      let old = try await inode(file.inode).attributes
-      // The whole old content is worth more than a part of its replacement.
-      let grows = file.withBuffer { $0.replacesContent } ? old.size == 0 : old.size < end
-      guard grows, old.links > 0 else { return }
-      // After the truncation, a sync or a rename would succeed, so the loss has to be recorded now.
-      openFiles.discarded.add(file.inode, cause: .noSpace)
-      let now = clock.now()
-      apply(to: file) { $0.truncate(to: end, time: now) }
-      try await commitLocked(file)
-    } catch {
-      logger.warning(
-        "keeping the stored part of a file failed",
-        ["inode": .describing(file.inode), "cause": .error(error)])
-    }
-  }
-
-  /// Checks a call that commits a buffered truncation as a side effect, before the new content has been written. The call is refused
-  /// unless the disks could store new content, so that the file keeps its old content.
-  func checkEarlyTruncation(of file: OpenFile) async throws(FileOperationError) {
-    guard file.withBuffer({ $0.awaitsContent }) else { return }
-    try await checkEmptying(file)
-    try await requireSpaceForReplacement(of: file)
-  }
-
-  /// Refuses to give up the old content of a file if the disks would be too full for any new content afterwards.
-  private func requireSpaceForReplacement(of file: OpenFile) async throws(FileOperationError) {
-    guard lacksOnlySpace(for: file.coding),
-      !chunks.placement.fits(1, with: file.coding, on: chunks.disks, without: []),
-      try await inode(file.inode).attributes.size > 0, try await !fitsInPlaceOfOldContent(file)
-    else { return }
-    file.state.withLock { $0.isReplacementRefused = $0.buffer.replacesContent }
-    throw FileOperationError(.noSpace, "the disks are too full to store new content")
-  }
-
-  private func fitsInPlaceOfOldContent(_ file: OpenFile) async throws(FileOperationError) -> Bool {
-    // Removing content that a snapshot or a copy shares frees no space.
-    let id = file.fileID
-    let isShared = try await read { queries throws(DatabaseError) in
-      if try await queries.isShared(id) { return true }
-      return try await !queries.snapshots().isEmpty
-    }
-    if isShared { return false }
-    let old = try await stripes(of: file.inode, from: 0).filter { $0.origin == nil }.map {
-      file.location(of: $0)
-    }
-    let bytes = file.withBuffer { buffer in
-      buffer.dirtyStripes(below: .max).reduce(0) { $0 + buffer.dirtyBytes(of: $1) }
-    }
-    return chunks.placement.fits(max(bytes, 1), with: file.coding, on: chunks.disks, without: old)
   }
 
   /// Syncs the stripes in `stripes` that are not durable yet, and returns all of them in the form that an
@@ -463,19 +338,53 @@ extension FileService {
     }
     let synced: [StoredStripe]
     do { synced = try await chunks.sync(new.compactMap { unsynced[$1.index] }) } catch {
-      logger.warning(
-        "storing a stripe failed", ["inode": .describing(file.inode), "cause": .describing(error)])
-      throw FileOperationError(error)
+      throw try await failure(ofStoring: file, error)
     }
     var durable = stripes
     for (position, stripe) in zip(new.map(\.offset), synced) {
+      if !stripe.lostChunks.isEmpty {
+        file.remember(FileStripe(stripe))
+        durable[position] = try await restoreRedundancy(of: stripe, in: file)
+      }
       if unsynced[stripe.index]?.journaled == nil { file.state.withLock { $0.unsynced[stripe.index] = nil } }
-      if stripe.lostChunks.isEmpty { continue }
-      counters.degradedWrites.add(1, ordering: .relaxed)
-      durable[position] = FileStripe(stripe)
-      file.remember(durable[position])
     }
     return durable
+  }
+
+  /// Returns the stripe to commit in place of a stripe that lacks chunks. A repair adds them later, unless
+  /// content has to survive the loss of a node from its commit on. Then the stripe is written again now.
+  private func restoreRedundancy(of stripe: StoredStripe, in file: OpenFile) async throws(FileOperationError)
+    -> FileStripe
+  {
+    counters.degradedWrites.add(1, ordering: .relaxed)
+    guard chunks.placement.nodesMinimum > 1 else { return FileStripe(stripe) }
+    var version = stripe.version
+    var attempts = 0
+    while true {
+      version = stripeIO.newVersion(after: version)
+      attempts += 1
+      do {
+        let recoded = FileStripe(
+          try await chunks.recode(stripe, version: version, stripeBytes: file.coding.stripeBytes))
+        apply(to: file) { $0.replace(FileStripe(stripe), with: recoded) }
+        return recoded
+      } catch {
+        // The sync of an attempt may be the first to notice that a holder has restarted or gone.
+        if case .notDurable = error, attempts < Self.recodingsMaximum { continue }
+        throw try await failure(ofStoring: file, error)
+      }
+    }
+  }
+
+  private static let recodingsMaximum = 3
+
+  private func failure(ofStoring file: OpenFile, _ error: ChunkError) async throws(FileOperationError)
+    -> FileOperationError
+  {
+    try await confirmLeadership()
+    logger.warning(
+      "storing a stripe failed", ["inode": .describing(file.inode), "cause": .describing(error)])
+    return FileOperationError(error)
   }
 
   func commit(_ change: ContentChange, of file: OpenFile) async throws(FileOperationError) {
@@ -516,7 +425,7 @@ extension FileService {
       if file.inode != inode {
         guard file.withBuffer({ $0.replacesContent }), try await has(file, nameBelow: inode) else { continue }
       }
-      try await checkEarlyTruncation(of: file)
+      try await space.checkEarlyTruncation(of: file)
       try await commit(file)
     }
   }
@@ -549,9 +458,9 @@ extension FileService {
       if file.withBuffer(skips) { continue }
       if file.withBuffer({ $0.awaitsContent }) {
         // A truncation writes no chunk, so it would succeed where the content that follows it cannot.
-        if !hasCheckedDisks { await noticeMissingDisks(for: file.coding) }
+        if !hasCheckedDisks { await space.noticeMissingDisks(for: file.coding) }
         hasCheckedDisks = true
-        if lacksDisks(for: file.coding, countsSuspect: false) { continue }
+        if space.lacksDisks(for: file.coding, countsSuspect: false) { continue }
       }
       do { try await commit(file) } catch { failure = failure ?? error }
     }

@@ -69,7 +69,7 @@ extension FileService {
       do { try await commitLocked(file) } catch { failure = error }
     }
     if failure?.number == .noSpace, file.state.withLock({ $0.handles == 1 }) {
-      await commitStoredPart(of: file)
+      await space.commitStoredPart(of: file)
     }
     perform(openFiles.removeHandle(of: file, after: failure), of: file)
     guard let failure else { return }

@@ -57,7 +57,7 @@ extension FileService {
   func mergePatches(before version: UInt64 = .max) async throws(FileOperationError) {
     var last: StripeID?
     // Merging must neither reduce redundancy nor cause deleted files to be purged.
-    while !Task.isCancelled, canReclaimSpace,
+    while !Task.isCancelled, space.canReclaimSpace,
       !chunks.disks.contains(where: { $0.isFull(for: StripeIndex.patchedBytesMaximum) })
     {
       // Versions that this node has not reached come from another cluster, or from a clock that was ahead.

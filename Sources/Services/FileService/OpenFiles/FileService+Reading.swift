@@ -207,3 +207,46 @@ extension FileStripe {
       format: Int(stripe.format.rawValue), policyDataChunks: stripe.policyDataChunks)
   }
 }
+
+// MARK: Holes
+
+extension FileService {
+  /// See `FileOperations.seek`. A hole consists of whole stripes.
+  func seek(in file: OpenFile, from offset: UInt64, toHole: Bool) async throws(FileOperationError) -> UInt64 {
+    // The buffer comes first, so that a commit cannot hide a stripe from both the buffer and the tables.
+    let (size, stripeBytes, changed) = file.withBuffer {
+      ($0.attributes.size, $0.stripeBytes, $0.changedStripes)
+    }
+    let nothing = FileOperationError(.noDeviceOrAddress)
+    guard offset < size else { throw nothing }
+    var index = offset / stripeBytes
+    while index * stripeBytes < size {
+      let filled = changed.union(
+        try await filledStripes(of: file.inode, from: index, maximum: toHole ? 256 : 1))
+      guard toHole else {
+        guard let next = filled.filter({ $0 >= index }).min(), next * stripeBytes < size else {
+          throw nothing
+        }
+        return max(offset, next * stripeBytes)
+      }
+      guard filled.contains(index) else { return max(offset, index * stripeBytes) }
+      while filled.contains(index) { index += 1 }
+    }
+    return size
+  }
+
+  /// Returns the first stripes from an index on that have content. A stripe may have only patches.
+  private func filledStripes(of inode: InodeNumber, from first: UInt64, maximum: Int)
+    async throws(FileOperationError) -> [UInt64]
+  {
+    let found = try await read { queries throws(DatabaseError) -> [FileStripe]? in
+      var stripes: [FileStripe] = []
+      for indexes in StripeIndex.ranges(from: first) {
+        stripes += try await queries.stripes(of: inode, in: indexes, maximum: maximum)
+      }
+      return try await queries.content(of: inode, in: first..<first + 1) == nil ? nil : stripes
+    }
+    guard let found else { throw FileOperationError(.stale, "the snapshot was deleted") }
+    return found.map { StripeIndex.base(of: $0.index) }
+  }
+}

@@ -115,6 +115,10 @@ struct WriteBuffer: Sendable {
 
   var uncommittedStripes: Int { dirty.count + storing.count + stored.count }
 
+  /// The indexes of the stripes that have new content or new patches.
+  var changedStripes: Set<UInt64> {
+    Set((Array(dirty.keys) + storing.keys + stored.keys).map(StripeIndex.base(of:)))
+  }
   /// True from a truncation to zero until its commit: the log still has the old content.
   var replacesContent: Bool { removedFrom == 0 }
 
@@ -495,6 +499,11 @@ struct WriteBuffer: Sendable {
     storing[stripe.index] = nil
     stored[stripe.index] = stripe
     return effects
+  }
+
+  /// Puts a new version with the same content in the place of a stripe that is about to be committed.
+  mutating func replace(_ stripe: FileStripe, with recoded: FileStripe) -> Effects {
+    stored[stripe.index]?.version == stripe.version ? didStore(recoded) : Effects(garbage: [stripe])
   }
 
   /// Makes a stripe dirty again, so that its content is kept for the next attempt.

@@ -49,7 +49,7 @@ extension FileService {
     for file in openFiles.all {
       await file.mutex.lock()
       defer { file.mutex.unlock() }
-      if file.withBuffer({ $0.replacesContent }) { throw Self.tooFewDisks }
+      if file.withBuffer({ $0.replacesContent }) { throw SpaceKeeper.tooFewDisks }
     }
   }
 

@@ -14,9 +14,6 @@ extension FileService {
   /// The limit on a stripe with its parity, since all its chunks are computed in memory at once.
   private static let encodedStripeBytesMaximum = 128 << 20
 
-  /// The owner of the disks, for messages.
-  private var owner: String { chunks.isInCluster ? "cluster" : "node" }
-
   /// Refuses a policy with which a user could fill the node's memory.
   func checkPolicy(_ coding: StripeCoding) throws(FileOperationError) {
     if coding.shardBytes * coding.chunks > Self.encodedStripeBytesMaximum {
@@ -30,76 +27,8 @@ extension FileService {
     if chunks.disks.count >= coding.chunks { return }
     throw FileOperationError(
       .invalid,
-      "the policy \(coding) needs \(coding.chunks) disks, and the \(owner) has \(chunks.disks.count): add disks, or choose fewer chunks"
+      "the policy \(coding) needs \(coding.chunks) disks, and the file system has \(chunks.disks.count): add disks, or choose fewer chunks"
     )
-  }
-
-  /// Refuses a write if there are too few disks even when all of them work. The narrowest stripe has one data
-  /// chunk and the least parity allowed.
-  func checkParity(of coding: StripeCoding) throws(FileOperationError) {
-    if chunks.disks.count >= disksMinimum(for: coding) { return }
-    throw FileOperationError(
-      .noSpace,
-      "the policy \(coding) needs at least \(disksMinimum(for: coding)) disks, and the \(owner) has \(chunks.disks.count): add disks, or choose less parity"
-    )
-  }
-
-  /// True if so many disks or nodes are unavailable that no stripe can be stored, however much space there
-  /// is.
-  ///
-  /// - Parameter countsSuspect: true to count on the disks that may work again in a moment.
-  func lacksDisks(for coding: StripeCoding, countsSuspect: Bool = true) -> Bool {
-    let usable = chunks.disks.filter {
-      (countsSuspect ? $0.state != .offline : $0.state == .online) && !$0.isDraining
-    }
-    return usable.count < disksMinimum(for: coding)
-      || Set(usable.map(\.node)).count < chunks.placement.nodesMinimum
-  }
-
-  /// True if removing content can free space for a write: all disks work, and no backup holds the chunks.
-  /// While a disk is missing, a purge may not help, whereas the disk's return may.
-  var canReclaimSpace: Bool { !garbage.isHeld && chunks.disks.allSatisfy { $0.takesWrites || $0.isDraining } }
-
-  /// True if all disks work, and some of them are full.
-  func lacksOnlySpace(for coding: StripeCoding) -> Bool {
-    let working = chunks.disks.filter { !$0.isDraining }
-    return canReclaimSpace && working.count >= disksMinimum(for: coding)
-      && working.contains { $0.isFull(for: coding.stripeBytes) }
-  }
-
-  func disksMinimum(for coding: StripeCoding) -> Int {
-    1 + min(coding.parityChunks, chunks.placement.parityChunksMinimum ?? .max)
-  }
-
-  private static let suspectDiskPatience = Duration.seconds(30)
-  static let tooFewDisks = FileOperationError(
-    .noSpace, "too few disks are online to store new content, see `varve files disk list`")
-
-  /// Checks the disks if they seem to suffice. A disk that is gone counts as online until it is used or
-  /// checked.
-  func noticeMissingDisks(for coding: StripeCoding) async {
-    if !lacksDisks(for: coding, countsSuspect: false) { await chunks.checkDisks() }
-  }
-
-  /// Like `checkReplacing`, for a call that gives up the old content at once.
-  func checkEmptying(_ file: OpenFile) async throws(FileOperationError) {
-    if try await inode(file.inode).attributes.size == 0 { return }
-    await noticeMissingDisks(for: file.coding)
-    try await checkReplacing(file)
-  }
-
-  /// Refuses to empty a file that could not get new content. If that depends on suspect disks, it waits for them as a write would.
-  func checkReplacing(_ file: OpenFile) async throws(FileOperationError) {
-    try checkParity(of: file.coding)
-    let deadline = time.monotonic.advanced(by: Self.suspectDiskPatience)
-    while lacksDisks(for: file.coding, countsSuspect: false) {
-      try await confirmLeadership()
-      if lacksDisks(for: file.coding) || time.monotonic >= deadline {
-        file.state.withLock { $0.isReplacementRefused = $0.buffer.replacesContent }
-        throw Self.tooFewDisks
-      }
-      guard await pause(.milliseconds(200)) else { throw FileOperationError(.interrupted) }
-    }
   }
 
   /// Sets a policy; nil removes it.

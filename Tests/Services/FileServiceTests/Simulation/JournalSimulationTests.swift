@@ -188,7 +188,8 @@ struct JournalSimulationTests {
     let logCopies = try LogCopies(of: log, data: "/", on: chunks, group: group, time: time, logger: .disabled)
     let coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 32 << 10)
     let service = FileService(
-      FileService.Configuration(coding: coding), namespace: namespace, chunks: chunks, logCopies: logCopies,
+      FileService.Configuration(coding: coding), namespace: namespace, chunks: chunks,
+      durability: LocalDurability(logCopies: logCopies),
       on: group,
       time: time, logger: .disabled)
     try await service.start()

@@ -59,9 +59,10 @@ actor SimulatedLeader {
 
     let coding = try StripeCoding(dataChunks: 1, parityChunks: 1, stripeBytes: Self.stripeBytes)
     let service = FileService(
-      FileService.Configuration(coding: coding), namespace: namespace, chunks: chunks, on: environment.loops,
+      FileService.Configuration(coding: coding), namespace: namespace, chunks: chunks,
+      durability: ReplicatedDurability(epoch: epoch, mayLackEvents: false), on: environment.loops,
       time: time, logger: .disabled)
-    try await service.takeOver(epoch: epoch, mayLackEvents: false)
+    try await service.start()
     let client = service.connect(as: UUID(high: 0, low: 1))
     if epoch == 1 { try await client.write(ByteBuffer(), as: "file") }
     let inode = try await client.lookUp(ByteBuffer("file"), in: .root, as: .root).inode

@@ -10,7 +10,8 @@ import TestKit
 /// A broken rule that the simulation must detect. Each is planted around the real code.
 enum PlantedChunkBug: CaseIterable {
   case respondBeforeSync, deleteBeforeCommit, holderIgnoresEpoch, holderForgetsEpoch
-  case noNewSessionAfterTimeout, collectWhileWriting, trimBeforeStoring, successorIgnoresJournal
+  case noNewSessionAfterTimeout, collectWhileWriting, trimBeforeStoring, successorIgnoresJournal,
+    restartGoesUnnoticed
 }
 
 /// A `ChunkHolder` with one simulated disk, behind a network that delays changes and loses their responses.
@@ -36,6 +37,8 @@ actor UnreliableHolder: ChunkTransport {
   /// The highest token of a change that has succeeded.
   private var accepted = ChunkFence.Token(epoch: 0, session: 0)
   private var pauses: [Pause: @Sendable () async -> Void] = [:]
+  /// The incarnation that the leader has named in its last write.
+  private var lastIncarnation: UInt64 = 0
   private var trace: [String] = []
   private var hasFaults = true
 
@@ -55,7 +58,7 @@ actor UnreliableHolder: ChunkTransport {
   func hasIntact(chunk: Int, of stripe: StoredStripe) -> Bool {
     let name = stripe.fileName(ofChunk: chunk)
     let packs = ChunkPacks(
-      onDisk: disk.path, files: files, unsynced: nil, time: ManualTime(), random: SystemRandom(),
+      onDisk: disk.path, files: files, unsynced: UnsyncedFiles(), time: ManualTime(), random: SystemRandom(),
       log: .disabled)
     guard
       let file = try? ChunkFile(
@@ -105,10 +108,11 @@ actor UnreliableHolder: ChunkTransport {
     -> ChunkReply
   {
     let isWrite = request.operation == .write
-    guard hasFaults, isWrite || request.operation == .delete else {
+    guard hasFaults, [.write, .sync, .delete].contains(request.operation) else {
       return try await holder().respond(to: request, content: content)
     }
-    await pauses.removeValue(forKey: isWrite ? .beforeWrite : .beforeDeletion)?()
+    let isDeletion = request.operation == .delete
+    if isWrite || isDeletion { await pauses.removeValue(forKey: isWrite ? .beforeWrite : .beforeDeletion)?() }
     switch Int.random(in: 0..<20, using: &random) {
     case 0:
       _ = try await change(request, content)
@@ -117,7 +121,7 @@ actor UnreliableHolder: ChunkTransport {
       files.faults.turnOff(afterChanges: Int.random(in: 0...4, using: &random))
       _ = try await change(request, content)
       try cutPower()
-    case 2..<(isWrite ? 3 : 8):
+    case 2..<(isDeletion ? 8 : 3):
       delayed.append((request, content))
       record(request, "delayed")
     default:
@@ -146,28 +150,24 @@ actor UnreliableHolder: ChunkTransport {
       request.epoch = accepted.epoch
       request.session = accepted.session
     }
-    let reply = try await holder().respond(to: request, content: content)
+    if bug == .respondBeforeSync && request.operation == .sync { request.operation = .check }
+    var reply = try await holder().respond(to: request, content: content)
+    if bug == .restartGoesUnnoticed && sent.operation == .sync {
+      reply.response.incarnation = lastIncarnation
+    }
+    if request.incarnation != 0 { lastIncarnation = request.incarnation }
     let failure = reply.response.failure
     record(sent, failure == .none ? "done" : failure == .fenced ? "fenced" : "failed")
     guard failure == .none, !files.faults.isOff else { return reply }
-    accepted = max(accepted, ChunkFence.Token(epoch: request.epoch, session: request.session))
-    if bug == .respondBeforeSync && !packsChunks && request.operation == .write && request.lengths.isEmpty {
-      // This fails only in a power cut, which loses the response anyway.
-      try? undoSync(of: content, at: disk.path / ChunkFileName(request.names[0]).path)
+    if request.operation != .sync {
+      accepted = max(accepted, ChunkFence.Token(epoch: request.epoch, session: request.session))
     }
     return reply
   }
 
-  private func undoSync(of content: [ByteBuffer], at path: FilePath) throws {
-    let file = try files.open(path, [.write, .truncate])
-    try file.sync()
-    try file.write(gathering: content, at: 0)
-    try file.close()
-  }
-
   private func record(_ request: ChunkRequest, _ outcome: String) {
     let names = request.names.map { "chunk \($0.chunk) of \(String($0.version, radix: 16))" }.sorted()
-    let operation = request.operation == .write ? "write" : "delete"
-    trace.append("\(operation) \(names), epoch \(request.epoch), session \(request.session): \(outcome)")
+    trace.append(
+      "\(request.operation) \(names), epoch \(request.epoch), session \(request.session): \(outcome)")
   }
 }

@@ -87,6 +87,9 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
   /// The length of the chunk of each name.
   public var lengths: [UInt32] = []
 
+  /// The last incarnation of the disk that the leader has seen.
+  public var incarnation: UInt64 = 0
+
   private var _assignment: Varve_Chunk_V1_Assignment?
   private var _ticketKey: ByteBuffer?
 
@@ -104,13 +107,14 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     case initialize // = 3
     /// Returns `is_marker_lost`.
     case checkMarker // = 4
-    /// Returns `space`.
+    /// Returns `space` and `incarnation`.
     case check // = 5
     /// Like CHECK, and also tests whether the disk stores a file.
     case probe // = 6
     /// Returns `sampled` and `corrupt`.
     case sample // = 7
-    /// Stores the content under one name, or in a pack as the chunks with `lengths`, and responds when it is durable.
+    /// Stores the content under one name, or in a pack as the chunks with `lengths`. It responds when the content is durable,
+    /// unless the request has the `incarnation` of the disk.
     case write // = 8
     /// Returns the file of one name as content.
     case read // = 9
@@ -129,6 +133,8 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     case readPart // = 15
     /// Has the next reads of the names come from the device instead of the kernel's cache.
     case dropCache // = 16
+    /// Makes the writes of the disk's present `incarnation` durable, and returns that incarnation.
+    case sync // = 17
     case UNRECOGNIZED(Int)
 
     public init() { self = .unspecified }
@@ -152,6 +158,7 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
       case 14: self = .verify
       case 15: self = .readPart
       case 16: self = .dropCache
+      case 17: self = .sync
       default: self = .UNRECOGNIZED(Int(number))
       }
     }
@@ -175,11 +182,12 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
       case .verify: 14
       case .readPart: 15
       case .dropCache: 16
+      case .sync: 17
       case .UNRECOGNIZED(let number): Int32(truncatingIfNeeded: number)
       }
     }
 
-    public static var allCases: [Self] { [.unspecified, .heartbeat, .readMarker, .initialize, .checkMarker, .check, .probe, .sample, .write, .read, .length, .delete, .list, .readHeaders, .verify, .readPart, .dropCache] }
+    public static var allCases: [Self] { [.unspecified, .heartbeat, .readMarker, .initialize, .checkMarker, .check, .probe, .sample, .write, .read, .length, .delete, .list, .readHeaders, .verify, .readPart, .dropCache, .sync] }
   }
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.chunk.v1.Request", [
@@ -202,6 +210,7 @@ public struct Varve_Chunk_V1_Request: Protobuf.Message {
     .plain(17, .bytes, MemoryLayout<Self>.offset(of: \._ticketKey)),
     .plain(18, .uint64, MemoryLayout<Self>.offset(of: \.clock)),
     .packed(19, .uint32, MemoryLayout<Self>.offset(of: \.lengths)),
+    .plain(20, .fixed64, MemoryLayout<Self>.offset(of: \.incarnation)),
   ])
 }
 
@@ -258,6 +267,9 @@ public struct Varve_Chunk_V1_Response: Protobuf.Message {
   public var folders: [String] = []
 
   public var headers: [Varve_Chunk_V1_Response.Header] = []
+
+  /// A random number that changes whenever the disk may have lost unsynced writes. It is 0 for a holder that syncs each write.
+  public var incarnation: UInt64 = 0
 
   private var _space: Varve_Chunk_V1_Response.Space?
 
@@ -417,6 +429,7 @@ public struct Varve_Chunk_V1_Response: Protobuf.Message {
     .repeated(12, Varve_Chunk_V1_Name.self, MemoryLayout<Self>.offset(of: \.names)),
     .repeated(13, .string, MemoryLayout<Self>.offset(of: \.folders)),
     .repeated(14, Varve_Chunk_V1_Response.Header.self, MemoryLayout<Self>.offset(of: \.headers)),
+    .plain(15, .fixed64, MemoryLayout<Self>.offset(of: \.incarnation)),
   ])
 }
 

@@ -12,13 +12,21 @@ extension FileRequest {
   func put(_ exchange: inout Exchange) async throws -> HTTPResponse {
     if head.path.hasSuffix("/") { throw FilesHTTPHandler.notAllowed(.put) }
     // A part must not be taken for the whole (RFC 9110 section 14.5).
-    if head.fields.contains("content-range") {
+    if head.fields.contains("content-range") && !head.fields.contains(UploadPart.field) {
       throw HTTPError.badRequest(code: "partial_put", "PUT takes whole files; use tus for parts")
     }
+    // With this field, a follower of release 0.1.0 sends the names of deposits in place of the content.
+    if head.fields.contains("varve-deposited-length") {
+      throw HTTPError.unavailable(
+        "the node that has received the upload runs an older release: upgrade that node")
+    }
     let maximum = server.configuration.fileBytesMaximum
-    let deposited = head.fields[DepositedUpload.field].map { max(Int($0) ?? 0, 0) }
-    let length = deposited.map { HTTPBodyLength.exactly($0) } ?? exchange.bodyLength
+    let length = announcedLength ?? exchange.bodyLength
     try checkBody(length, maximum: maximum)
+    _ = try namedTime()
+    if let field = head.fields[UploadPart.field] {
+      return try await put(try UploadPart(parsing: field), &exchange)
+    }
     let entry = try await writableEntry()
     if case .exactly(let count) = exchange.bodyLength, count <= MemoryBudget.smallMessageBytes {
       var content = ByteBuffer()
@@ -27,14 +35,13 @@ extension FileRequest {
       } write: { bytes, _ in
         content.append(bytes)
       }
-      let staged = try await server.staging.newName()
+      let staged = try await server.staging.name()
       return try await server.paths.withLock(path) { try await store(content, through: staged) }
     }
     return try await stage(for: entry, access(of: entry)) { file in
       if case .exactly(let count) = length {
         try await files.checkSpace(forUploadOf: UInt64(count), to: file.handle)
       }
-      if let deposited { return try await receiveDeposits(deposited, of: &exchange, to: file.handle) }
       try await receive(at: 0, end: maximum) {
         try await exchange.nextChunk()
       } write: { bytes, offset in
@@ -43,6 +50,15 @@ extension FileRequest {
     } then: { staged, inode in
       try await server.paths.withLock(path) { try await replaceContent(with: staged, inode) }
     }
+  }
+
+  /// The modification time in `X-OC-Mtime`, with which clients such as rclone recognize the files that they have copied.
+  private func namedTime() throws(HTTPError) -> Timestamp? {
+    guard let text = head.fields["x-oc-mtime"] else { return nil }
+    guard let time = Timestamp(parsingSeconds: text) else {
+      throw .badRequest(code: "invalid_mtime", "X-OC-Mtime must be the seconds since 1970")
+    }
+    return time
   }
 
   func checkBody(_ length: HTTPBodyLength, maximum: UInt64) throws(HTTPError) {
@@ -97,7 +113,8 @@ extension FileRequest {
     for entry: Entry, _ access: FileAccess, _ fill: (OpenedFile) async throws -> Void,
     then finish: (StagedFile, InodeNumber) async throws -> Output
   ) async throws -> Output {
-    let (staged, file) = try await server.staging.createFile(for: entry, access)
+    let staged = try await server.staging.name()
+    let file = try await server.staging.create(staged, for: entry, access)
     do {
       try await files.closing(file) {
         try await fill(file)
@@ -115,7 +132,8 @@ extension FileRequest {
     // The checks before the transfer only spared the client from sending in vain.
     let entry = try await writableEntry()
     let file = try await publish(
-      staged, inode, as: entry, access(of: entry), attributesOf: entry.existing?.inode)
+      staged, inode, as: entry, access(of: entry), attributesOf: entry.existing?.inode,
+      modified: try namedTime())
     return response(toStoring: file, as: entry)
   }
 
@@ -127,13 +145,15 @@ extension FileRequest {
       staged.contentName, in: staged.directory, to: entry.path.name, in: entry.directory.inode,
       entry.existing == nil ? .keep : .replace)
     let file = try await files.store(
-      content, as: WholeFile(rename, access(of: entry)), like: (entry.existing ?? entry.directory).inode)
+      content, as: WholeFile(rename, access(of: entry), modified: try namedTime()),
+      like: (entry.existing ?? entry.directory).inode)
     return response(toStoring: file, as: entry)
   }
 
   private func response(toStoring file: FileAttributes, as entry: Entry) -> HTTPResponse {
     var response = HTTPResponse(entry.existing == nil ? 201 : 204)
     if let tag = file.entityTag { response.fields.append("ETag", tag.description) }
+    if head.fields.contains("x-oc-mtime") { response.fields.append("X-OC-Mtime", "accepted") }
     return response
   }
 
@@ -154,7 +174,7 @@ extension FileRequest {
   /// Renames a staged file to `entry`, durably. The caller has checked the permissions.
   func publish(
     _ staged: StagedFile, _ inode: InodeNumber, as entry: Entry, _ access: FileAccess,
-    attributesOf model: InodeNumber?
+    attributesOf model: InodeNumber?, modified: Timestamp? = nil
   ) async throws -> FileAttributes {
     let policy = StagingDirectory.policyAttribute
     var keepsPolicy = false
@@ -167,7 +187,8 @@ extension FileRequest {
       try await files.removeExtendedAttribute(policy, of: inode, as: .root)
     }
     // Last-Modified must not be earlier than that of a file that was stored during the transfer.
-    let change = AttributeChange(mode: access.mode, user: access.user, group: access.group, modified: .now)
+    let change = AttributeChange(
+      mode: access.mode, user: access.user, group: access.group, modified: modified.map { .at($0) } ?? .now)
     let file = try await files.setAttributes(change, of: inode, through: nil, as: .root)
     // The file may have inherited an ACL from the staging directory.
     if file.acl(.access) != access.acl {

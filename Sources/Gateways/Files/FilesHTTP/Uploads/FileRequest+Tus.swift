@@ -86,7 +86,8 @@ extension FileRequest {
     }
     let upload = Upload(length: length, to: destination, metadata: metadata, for: self)
     let entry = try await request(of: upload).writableEntry()
-    let (staged, file) = try await staging.createFile(for: entry, access(of: entry))
+    let staged = try await staging.name()
+    let file = try await staging.create(staged, for: entry, access(of: entry))
     do {
       try await files.closing(file) { try await files.checkSpace(forUploadOf: length, to: file.handle) }
       let record = try await files.create(
@@ -116,7 +117,7 @@ extension FileRequest {
     switch head.fields["x-http-method-override"] ?? head.method.name {
     case "HEAD": return try await progress(of: staged, status: 200)
     case "PATCH":
-      try await append(to: staged, bodyLength, body)
+      try await append(to: staged, announcedLength ?? bodyLength, body)
       return try await progress(of: staged, status: 204)
     case "DELETE":
       try await withState(of: staged) { _ in try await staging.remove(staged) }
@@ -184,8 +185,8 @@ extension FileRequest {
       let length = state.upload.length
       if state.content?.size ?? length != start { throw mismatch }
       try checkBody(bodyLength, maximum: length - min(start, length))
-      if state.content == nil { return (length, nil) }
-      let file = try await staging.reopen(staged, for: try request(of: state.upload).path)
+      guard let content = state.content else { return (length, nil) }
+      let file = try await files.open(content.inode, .write, as: .root)
       return (length, file)
     }
     guard let file else { return }

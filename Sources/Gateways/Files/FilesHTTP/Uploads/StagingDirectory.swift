@@ -13,6 +13,9 @@ import Runtime
 struct StagingDirectory: Sendable {
   static let name = FileName.staging
   static let policyAttribute = ByteBuffer("user.wormfs.policy")
+  /// The time after its last part at which a `ForwardedUpload` counts as interrupted. The slowest client that
+  /// is not cut off needs less for a part.
+  private static let partsKeptNanoseconds: Int64 = 6 * 3600 * 1_000_000_000
 
   let files: any FileOperations
   let paths: KeyedMutex<ResourcePath>
@@ -40,18 +43,18 @@ struct StagingDirectory: Sendable {
     }
   }
 
-  func newName() async throws -> StagedFile {
-    StagedFile(id: UUID.random(), directory: try await findOrCreate())
+  func name(_ id: UUID = .random()) async throws -> StagedFile {
+    StagedFile(id: id, directory: try await findOrCreate())
   }
 
   /// Creates a file with the storage policy of its destination, and opens it for writing.
-  func createFile(for entry: FileRequest.Entry, _ access: FileAccess) async throws -> (StagedFile, OpenedFile)
+  func create(_ staged: StagedFile, for entry: FileRequest.Entry, _ access: FileAccess) async throws
+    -> OpenedFile
   {
-    let staged = try await newName()
     // Chunks record this mode, which without the ACL may permit the group and the others more than they have.
     let mode = access.acl == nil ? access.mode : access.mode & 0o700
     let file = try await files.createAndOpen(
-      Self.node(for: entry.path, mode: mode), as: staged.contentName, in: staged.directory,
+      NewNode(.file, mode: mode), as: staged.contentName, in: staged.directory,
       [.write, .exclusive], as: access.owner)
     do {
       let model = entry.existing?.kind == .file ? entry.existing : nil
@@ -67,21 +70,7 @@ struct StagingDirectory: Sendable {
       try await uncancelled { try await files.close(file.handle) }.get()
       throw error
     }
-    return (staged, file)
-  }
-
-  /// Opens an existing file for writing. The caller holds the mutex of its path.
-  func reopen(_ staged: StagedFile, for destination: ResourcePath) async throws -> OpenedFile {
-    try await files.createAndOpen(
-      Self.node(for: destination, mode: 0o600), as: staged.contentName, in: staged.directory, .write,
-      as: .root)
-  }
-
-  /// The folder of the chunks is named by a hash of the destination.
-  private static func node(for destination: ResourcePath, mode: UInt32) -> NewNode {
-    var node = NewNode(.file, mode: mode)
-    node.path = destination.names.map { "/" + $0.lossyText }.joined()
-    return node
+    return file
   }
 
   func remove(_ staged: StagedFile) async throws {
@@ -114,7 +103,11 @@ struct StagingDirectory: Sendable {
           let record = try await files.find(staged.recordName, in: directory, as: .root)
           guard let last = try await files.find(staged.contentName, in: directory, as: .root) ?? record
           else { return }
-          let isInterrupted = record == nil && last.created < started
+          // A follower continues its upload with the next leader. The ID of such an upload has the version 5.
+          let isAwaited =
+            id.version == 5
+            && last.modified.nanoseconds + Self.partsKeptNanoseconds > time.earliest.nanoseconds
+          let isInterrupted = record == nil && !isAwaited && (last.created < started || id.version == 5)
           if isInterrupted || expiry(of: last) <= time.earliest { try await remove(staged) }
         }
       }

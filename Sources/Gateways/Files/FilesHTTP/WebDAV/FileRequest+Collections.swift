@@ -96,7 +96,7 @@ extension FileRequest {
       if failures.count > before { return }
       try await removeName()
     }
-    files.updatePathLocks { $0.removeAll(at: path.names) }
+    try await files.unlock(locks(on: path).filter { $0.root == path.names })
   }
 
   private func forEachMember(
@@ -181,7 +181,7 @@ extension FileRequest {
           path.name, in: source.directory.inode, to: destination.name, in: target.directory.inode,
           target.existing == nil ? .keep : .replace, as: caller)
       }
-      files.updatePathLocks { $0.removeAll(in: path.names) }
+      try await files.unlock(files.pathLocks.all(in: path.names))
       return HTTPResponse(target.existing == nil ? 201 : 204)
     }
   }

@@ -39,15 +39,15 @@ extension FileRequest {
       let lock = PathLock(
         token: "urn:uuid:\(UUID.random())", root: path.names,
         isDirectory: existing?.isDirectory == true,
-        isExclusive: isExclusive, isDeep: isDeep, user: user.name, owner: body["owner"],
-        expiry: now.advanced(by: timeout))
+        isExclusive: isExclusive, isDeep: isDeep, user: user.name,
+        owner: body["owner"]?.document ?? ByteBuffer(), expiry: now.advanced(by: timeout))
       if let refusal = try await files.lock(lock) { throw HTTPError(refusal, of: lock) }
       if let unmapped {
         do throws(FileOperationError) {
           _ = try await files.create(
             .standard(.file), as: path.name, in: unmapped.directory.inode, as: caller)
         } catch {
-          files.updatePathLocks { $0.remove(lock) }
+          try await uncancelled { try await files.unlock([lock]) }.get()
           throw error
         }
       }
@@ -95,7 +95,9 @@ extension FileRequest {
     }
     let now = server.time.monotonic
     lock.expiry = now.advanced(by: timeout)
-    files.updatePathLocks { $0.refresh(lock) }
+    guard try await files.refresh(lock) else {
+      throw HTTPError(412, condition: "lock-token-matches-request-uri")
+    }
     return HTTPResponse(200, xml: .dav("prop", [discovery([lock], at: now)]))
   }
 
@@ -109,7 +111,7 @@ extension FileRequest {
     guard lock.user == user.name || user.role == .admin else {
       throw HTTPError.forbidden("the lock belongs to another user")
     }
-    files.updatePathLocks { $0.remove(lock) }
+    try await files.unlock([lock])
     return HTTPResponse(204)
   }
 
@@ -127,7 +129,8 @@ extension ReadingRequest {
     let active = locks.map { lock in
       var parts = Self.lockKind(isExclusive: lock.isExclusive)
       parts.append(.dav("depth", text: lock.isDeep ? "infinity" : "0"))
-      if let owner = lock.owner as? XMLNode { parts.append(owner) }
+      // An empty owner is no document.
+      if let owner = try? XMLNode(parsing: lock.owner) { parts.append(owner) }
       parts.append(.dav("timeout", text: "Second-\(max(lock.expiry, now).since(now).components.seconds)"))
       parts.append(.dav("locktoken", [.dav("href", text: lock.token)]))
       parts.append(.dav("lockroot", [.dav("href", text: lock.href)]))

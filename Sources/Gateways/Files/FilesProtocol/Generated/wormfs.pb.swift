@@ -1381,6 +1381,9 @@ public struct Wormfs_WriteRequest: Protobuf.Message {
     set { self._deposit = newValue.isEmpty ? nil : newValue }
   }
 
+  /// In a numbered write, does the work of Fsync too.
+  public var syncs: Bool = false
+
   /// See OpenSession. Such a write has one request.
   public var request: UInt64 = 0
 
@@ -1397,6 +1400,7 @@ public struct Wormfs_WriteRequest: Protobuf.Message {
     .plain(4, .bytes, MemoryLayout<Self>.offset(of: \._data)),
     .plain(5, .bool, MemoryLayout<Self>.offset(of: \.brief)),
     .plain(9, .bytes, MemoryLayout<Self>.offset(of: \._deposit)),
+    .plain(10, .bool, MemoryLayout<Self>.offset(of: \.syncs)),
     .plain(14, .uint64, MemoryLayout<Self>.offset(of: \.request)),
   ])
 }
@@ -1417,6 +1421,9 @@ public struct Wormfs_WriteResponse: Protobuf.Message {
   /// Where the data is, which the caller does not know if the file was opened for appending.
   public var offset: UInt64 = 0
 
+  /// The node has followed `syncs`.
+  public var synced: Bool = false
+
   private var _attr: Protobuf.ProtobufBox<Wormfs_Attr>?
 
   public init() {}
@@ -1425,6 +1432,45 @@ public struct Wormfs_WriteResponse: Protobuf.Message {
     .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.written)),
     .boxed(2, Wormfs_Attr.self, MemoryLayout<Self>.offset(of: \._attr)),
     .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.offset)),
+    .plain(4, .bool, MemoryLayout<Self>.offset(of: \.synced)),
+  ])
+}
+
+/// The message `wormfs.SeekRequest`.
+public struct Wormfs_SeekRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var handle: ByteBuffer {
+    get { self._handle ?? ByteBuffer() }
+    set { self._handle = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var offset: UInt64 = 0
+
+  /// False to find data.
+  public var findsHole: Bool = false
+
+  private var _handle: ByteBuffer?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.SeekRequest", [
+    .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._handle)),
+    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.offset)),
+    .plain(3, .bool, MemoryLayout<Self>.offset(of: \.findsHole)),
+  ])
+}
+
+/// The message `wormfs.SeekResponse`.
+public struct Wormfs_SeekResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var offset: UInt64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.SeekResponse", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.offset)),
   ])
 }
 
@@ -1552,6 +1598,20 @@ public struct Wormfs_HandleRequest: Protobuf.Message {
     .plain(2, .bool, MemoryLayout<Self>.offset(of: \.datasync)),
     .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.ino)),
     .plain(5, .bool, MemoryLayout<Self>.offset(of: \.brief)),
+  ])
+}
+
+/// The message `wormfs.CreateFilesRequest`.
+public struct Wormfs_CreateFilesRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// Up to 64 files with reserved numbers, and with up to 512 KiB of content together.
+  public var files: [Wormfs_CreateRequest] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.CreateFilesRequest", [
+    .repeated(1, Wormfs_CreateRequest.self, MemoryLayout<Self>.offset(of: \.files)),
   ])
 }
 
@@ -2694,7 +2754,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      CohsChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CuxuChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIs8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2764,121 +2824,126 @@ public enum Wormfs_WormFSService {
       CzIdLndvcm1mcy5Mb2NhdGVSZXNwb25zZS5FeHRlbnRSB2V4dGVudHMSEgoEc2l6ZRgCIAEoBFIEc2l6ZRpkCgZFeHRlbnQSFgoG\
       b2Zmc2V0GAEgASgEUgZvZmZzZXQSFgoGbGVuZ3RoGAIgASgNUgZsZW5ndGgSEgoEbm9kZRgDIAEoCVIEbm9kZRIWCgZ0aWNrZXQY\
       BCABKAxSBnRpY2tldCJYCg5Db250ZW50UmVxdWVzdBIWCgZ0aWNrZXQYASABKAxSBnRpY2tldBIWCgZvZmZzZXQYAiABKA1SBm9m\
-      ZnNldBIWCgZsZW5ndGgYAyABKA1SBmxlbmd0aCLNAQoMV3JpdGVSZXF1ZXN0EhYKBmhhbmRsZRgBIAEoDFIGaGFuZGxlEhYKBm9m\
+      ZnNldBIWCgZsZW5ndGgYAyABKA1SBmxlbmd0aCLjAQoMV3JpdGVSZXF1ZXN0EhYKBmhhbmRsZRgBIAEoDFIGaGFuZGxlEhYKBm9m\
       ZnNldBgCIAEoBFIGb2Zmc2V0Ei8KE2V4cGVjdGVkX2dlbmVyYXRpb24YAyABKARSEmV4cGVjdGVkR2VuZXJhdGlvbhISCgRkYXRh\
-      GAQgASgMUgRkYXRhEhQKBWJyaWVmGAUgASgIUgVicmllZhIYCgdkZXBvc2l0GAkgASgMUgdkZXBvc2l0EhgKB3JlcXVlc3QYDiAB\
-      KARSB3JlcXVlc3QiYwoNV3JpdGVSZXNwb25zZRIYCgd3cml0dGVuGAEgASgEUgd3cml0dGVuEiAKBGF0dHIYAiABKAsyDC53b3Jt\
-      ZnMuQXR0clIEYXR0chIWCgZvZmZzZXQYAyABKARSBm9mZnNldCKhAQoQRmFsbG9jYXRlUmVxdWVzdBIdCgNyZWYYASABKAsyCy53\
-      b3JtZnMuUmVmUgNyZWYSEgoEc2l6ZRgCIAEoBFIEc2l6ZRISCgRtb2RlGAMgASgNUgRtb2RlEhYKBm9mZnNldBgEIAEoBFIGb2Zm\
-      c2V0EhQKBWJyaWVmGAUgASgIUgVicmllZhIYCgdyZXF1ZXN0GA4gASgEUgdyZXF1ZXN0ImoKDFNoYXJlUmVxdWVzdBIWCgZoYW5k\
-      bGUYASABKAxSBmhhbmRsZRIWCgZzb3VyY2UYAiABKAxSBnNvdXJjZRIWCgZvZmZzZXQYAyABKARSBm9mZnNldBISCgRzaXplGAQg\
-      ASgEUgRzaXplIkUKDVNoYXJlUmVzcG9uc2USEgoEc2l6ZRgBIAEoBFIEc2l6ZRIgCgRhdHRyGAIgASgLMgwud29ybWZzLkF0dHJS\
-      BGF0dHIiawoNSGFuZGxlUmVxdWVzdBIWCgZoYW5kbGUYASABKAxSBmhhbmRsZRIaCghkYXRhc3luYxgCIAEoCFIIZGF0YXN5bmMS\
-      EAoDaW5vGAMgASgEUgNpbm8SFAoFYnJpZWYYBSABKAhSBWJyaWVmInYKDExlYXNlUmVxdWVzdBIQCgNpbm8YASABKARSA2lubxIW\
-      CgZzZXJpYWwYAiABKARSBnNlcmlhbBIUCgVibG9jaxgDIAEoBFIFYmxvY2sSJgoGY2FsbGVyGA8gASgLMg4ud29ybWZzLkNhbGxl\
-      clIGY2FsbGVyIr8BCg1MZWFzZVJlc3BvbnNlEiAKBGF0dHIYASABKAsyDC53b3JtZnMuQXR0clIEYXR0chIUCgVuYW1lcxgCIAMo\
-      DFIFbmFtZXMSGgoIY29tcGxldGUYAyABKAhSCGNvbXBsZXRlEhQKBWJsb2NrGAQgASgEUgVibG9jaxIeCgNub3cYBSABKAsyDC53\
-      b3JtZnMuVGltZVIDbm93EiQKBW93bmVyGAYgASgLMg4ud29ybWZzLkNhbGxlclIFb3duZXIiNgoGTGVhc2VzEhgKB3NlcmlhbHMY\
-      ASADKARSB3NlcmlhbHMSEgoEbGFzdBgCIAEoBFIEbGFzdCKVAQoNU3RyaXBlUmVxdWVzdBIXCgdmaWxlX2lkGAEgASgMUgZmaWxl\
-      SWQSIQoMc3RyaXBlX2luZGV4GAIgASgEUgtzdHJpcGVJbmRleBIeCgpnZW5lcmF0aW9uGAMgASgEUgpnZW5lcmF0aW9uEhIKBGRh\
-      dGEYBCABKAxSBGRhdGESFAoFY3JjMzIYBSABKAdSBWNyYzMyIp4BCg5TdHJpcGVSZXNwb25zZRIhCgxzdHJpcGVfaW5kZXgYASAB\
-      KARSC3N0cmlwZUluZGV4Eh4KCmdlbmVyYXRpb24YAiABKARSCmdlbmVyYXRpb24SEgoEZGF0YRgDIAEoDFIEZGF0YRIUCgVjcmMz\
-      MhgEIAEoB1IFY3JjMzISHwoLc3RyaXBlX3NpemUYBSABKARSCnN0cmlwZVNpemUiwwIKCExvY2tJbmZvEhcKB2xvY2tfaWQYASAB\
-      KAxSBmxvY2tJZBIpCgRtb2RlGAIgASgOMhUud29ybWZzLkxvY2tJbmZvLk1vZGVSBG1vZGUSFAoFc3RhcnQYAyABKARSBXN0YXJ0\
-      EhAKA2VuZBgEIAEoBFIDZW5kEhQKBW93bmVyGAUgASgJUgVvd25lchIVCgZ0dGxfbXMYBiABKA1SBXR0bE1zEhQKBWVwb2NoGAcg\
-      ASgEUgVlcG9jaBIhCgxvd25lcl9udW1iZXIYCCABKARSC293bmVyTnVtYmVyEh0KCndob2xlX2ZpbGUYCSABKAhSCXdob2xlRmls\
-      ZRIYCgdwcm9jZXNzGAogASgNUgdwcm9jZXNzIiwKBE1vZGUSDwoLVU5TUEVDSUZJRUQQABIICgRSRUFEEAESCQoFV1JJVEUQAiKF\
-      AQoLTG9ja1JlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmEiQKBGxvY2sYAiABKAsyEC53b3JtZnMuTG9ja0lu\
-      Zm9SBGxvY2sSFwoHd2FpdF9tcxgDIAEoDVIGd2FpdE1zEhgKB3JlY2xhaW0YBCABKAhSB3JlY2xhaW0iegoMTG9ja1Jlc3BvbnNl\
-      EiQKBGxvY2sYASABKAsyEC53b3JtZnMuTG9ja0luZm9SBGxvY2sSGAoHZ3JhbnRlZBgCIAEoCFIHZ3JhbnRlZBIqCgdibG9ja2Vy\
-      GAMgASgLMhAud29ybWZzLkxvY2tJbmZvUgdibG9ja2VyIkgKEk9wZW5TZXNzaW9uUmVxdWVzdBIaCghwcmV2aW91cxgBIAEoCVII\
-      cHJldmlvdXMSFgoGY2xpZW50GAIgASgJUgZjbGllbnQizQIKE09wZW5TZXNzaW9uUmVzcG9uc2USGAoHc2Vzc2lvbhgBIAEoCVIH\
-      c2Vzc2lvbhIVCgZ0dGxfbXMYAiABKA1SBXR0bE1zEhQKBWVwb2NoGAMgASgEUgVlcG9jaBIiCgR1c2VyGAUgASgLMg4ud29ybWZz\
-      LkNhbGxlclIEdXNlchISCgRyb2xlGAYgASgJUgRyb2xlEhwKCW5hbWVzcGFjZRgHIAEoDFIJbmFtZXNwYWNlEh4KA25vdxgIIAEo\
-      CzIMLndvcm1mcy5UaW1lUgNub3cSFwoHYm9vdF9pZBgJIAEoCVIGYm9vdElkEhIKBG1hcmsYCiABKAlSBG1hcmsSIQoMZGlyZWN0\
-      X3JlYWRzGAsgASgIUgtkaXJlY3RSZWFkcxIpChByZWNvcmRzX3JlcXVlc3RzGAwgASgIUg9yZWNvcmRzUmVxdWVzdHMiJgoQQ2hl\
-      Y2tNYXJrUmVxdWVzdBISCgRtYXJrGAEgASgJUgRtYXJrIjIKEUNoZWNrTWFya1Jlc3BvbnNlEh0KCmlzX2R1cmFibGUYASABKAhS\
-      CWlzRHVyYWJsZSJ6ChNDaGVja1JlcXVlc3RSZXF1ZXN0EhwKCW5hbWVzcGFjZRgBIAEoDFIJbmFtZXNwYWNlEhgKB3JlcXVlc3QY\
-      AiABKARSB3JlcXVlc3QSKwoKc2VudF9hZnRlchgDIAEoCzIMLndvcm1mcy5UaW1lUglzZW50QWZ0ZXIioAEKFENoZWNrUmVxdWVz\
-      dFJlc3BvbnNlEj4KB291dGNvbWUYASABKA4yJC53b3JtZnMuQ2hlY2tSZXF1ZXN0UmVzcG9uc2UuT3V0Y29tZVIHb3V0Y29tZRIQ\
-      CgNpbm8YAiABKARSA2lubyI2CgdPdXRjb21lEgsKB1VOS05PV04QABIMCghFWEVDVVRFRBABEhAKDE5PVF9FWEVDVVRFRBACIl8K\
-      EExpc3RGaWxlc1JlcXVlc3QSFgoGcHJlZml4GAEgASgJUgZwcmVmaXgSFgoGY3Vyc29yGAIgASgMUgZjdXJzb3ISGwoJcGFnZV9z\
-      aXplGAMgASgNUghwYWdlU2l6ZSLTAQoIRmlsZUluZm8SFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHBhdGgYAiABKAlSBHBh\
-      dGgSEgoEc2l6ZRgDIAEoBFIEc2l6ZRIhCgxzdHJpcGVfY291bnQYBCABKARSC3N0cmlwZUNvdW50Eh8KC2NodW5rX2NvdW50GAUg\
-      ASgEUgpjaHVua0NvdW50EiYKB2NyZWF0ZWQYBiABKAsyDC53b3JtZnMuVGltZVIHY3JlYXRlZBIaCghjaGVja3N1bRgHIAEoB1II\
-      Y2hlY2tzdW0ibgoRTGlzdEZpbGVzUmVzcG9uc2USJgoFZmlsZXMYASADKAsyEC53b3JtZnMuRmlsZUluZm9SBWZpbGVzEh8KC25l\
-      eHRfY3Vyc29yGAIgASgMUgpuZXh0Q3Vyc29yEhAKA2VuZBgDIAEoCFIDZW5kIs4CChBTdG9yZUZpbGVSZXF1ZXN0EhIKBHBhdGgY\
-      ASABKAlSBHBhdGgSEgoEbW9kZRgCIAEoDVIEbW9kZRImCgZwb2xpY3kYAyABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kSEgoE\
-      ZGF0YRgEIAEoDFIEZGF0YRIcCglleGNsdXNpdmUYBSABKAhSCWV4Y2x1c2l2ZRIXCgdmaWxlX2lkGAYgASgMUgZmaWxlSWQSIgoF\
-      bXRpbWUYByABKAsyDC53b3JtZnMuVGltZVIFbXRpbWUSFwoEc2l6ZRgIIAEoBEgAUgRzaXpliAEBEhkKBWNyYzMyGAkgASgHSAFS\
-      BWNyYzMyiAEBEiQKC3NvdXJjZV9tb2RlGAogASgNSAJSCnNvdXJjZU1vZGWIAQFCBwoFX3NpemVCCAoGX2NyYzMyQg4KDF9zb3Vy\
-      Y2VfbW9kZSJWChFTdG9yZUZpbGVSZXNwb25zZRIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEc2l6ZRgCIAEoBFIEc2l6ZRIU\
-      CgVjcmMzMhgDIAEoB1IFY3JjMzIiNAoTUmV0cmlldmVGaWxlUmVxdWVzdBIdCgNyZWYYASABKAsyCy53b3JtZnMuUmVmUgNyZWYi\
-      KgoUUmV0cmlldmVGaWxlUmVzcG9uc2USEgoEZGF0YRgBIAEoDFIEZGF0YSIyChFEZWxldGVGaWxlUmVxdWVzdBIdCgNyZWYYASAB\
-      KAsyCy53b3JtZnMuUmVmUgNyZWYiXQoUU3RvcmFnZVBvbGljeVJlcXVlc3QSHQoKc2NvcGVfcGF0aBgBIAEoCVIJc2NvcGVQYXRo\
-      EiYKBnBvbGljeRgCIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSI/ChVTdG9yYWdlUG9saWN5UmVzcG9uc2USJgoGcG9saWN5\
-      GAEgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5IiwKEU5vZGVIZWFsdGhSZXF1ZXN0EhcKB25vZGVfaWQYASABKAlSBm5vZGVJ\
-      ZCK5AQoKRGlza1N0YXR1cxIXCgdkaXNrX2lkGAEgASgJUgZkaXNrSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBIfCgt0b3RhbF9ieXRl\
-      cxgDIAEoBFIKdG90YWxCeXRlcxIdCgpmcmVlX2J5dGVzGAQgASgEUglmcmVlQnl0ZXMSFAoFc3RhdGUYBSABKAlSBXN0YXRlEhQK\
-      BWVycm9yGAYgASgJUgVlcnJvchISCgRuYW1lGAcgASgJUgRuYW1lIvsBCgpOb2RlU3RhdHVzEhcKB25vZGVfaWQYASABKAlSBm5v\
-      ZGVJZBIXCgdwZWVyX2lkGAIgASgJUgZwZWVySWQSFAoFc3RhdGUYAyABKAlSBXN0YXRlEikKCWxhc3Rfc2VlbhgEIAEoCzIMLndv\
-      cm1mcy5UaW1lUghsYXN0U2VlbhIVCgZydHRfbXMYBSABKA1SBXJ0dE1zEh8KC2FwcGxpZWRfc2VxGAYgASgEUgphcHBsaWVkU2Vx\
-      EigKBWRpc2tzGAcgAygLMhIud29ybWZzLkRpc2tTdGF0dXNSBWRpc2tzEhgKB3ZlcnNpb24YCCABKAlSB3ZlcnNpb24ingQKFUNs\
-      dXN0ZXJTdGF0dXNSZXNwb25zZRISCgR0ZXJtGAEgASgEUgR0ZXJtEhYKBm1hc3RlchgCIAEoCVIGbWFzdGVyEigKBW5vZGVzGAMg\
-      AygLMhIud29ybWZzLk5vZGVTdGF0dXNSBW5vZGVzEikKEGRlZ3JhZGVkX3N0cmlwZXMYBCABKARSD2RlZ3JhZGVkU3RyaXBlcxIh\
-      Cgxsb3N0X3N0cmlwZXMYBSABKARSC2xvc3RTdHJpcGVzEiUKDnJlcGFpcl9iYWNrbG9nGAYgASgEUg1yZXBhaXJCYWNrbG9nEkgK\
-      CnJlZHVuZGFuY3kYByADKAsyKC53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlLlJlZHVuZGFuY3lSCnJlZHVuZGFuY3kSJQoO\
-      bmFycm93X3N0cmlwZXMYCCABKARSDW5hcnJvd1N0cmlwZXMSGgoIYWN0aXZpdHkYCSABKAlSCGFjdGl2aXR5EikKEGV4YW1pbmVk\
-      X3N0cmlwZXMYCiABKARSD2V4YW1pbmVkU3RyaXBlcxIjCg10b3RhbF9zdHJpcGVzGAsgASgEUgx0b3RhbFN0cmlwZXMaXQoKUmVk\
-      dW5kYW5jeRIfCgtzcGFyZV9kaXNrcxgBIAEoDVIKc3BhcmVEaXNrcxIYCgdzdHJpcGVzGAIgASgEUgdzdHJpcGVzEhQKBWJ5dGVz\
-      GAMgASgEUgVieXRlcyKIAQoRTGlzdE5vZGVzUmVzcG9uc2USNAoFbm9kZXMYASADKAsyHi53b3JtZnMuTGlzdE5vZGVzUmVzcG9u\
-      c2UuTm9kZVIFbm9kZXMaPQoETm9kZRIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSHAoJYWRkcmVzc2VzGAIgAygJUglhZGRyZXNz\
-      ZXMiogEKE0hlYWx0aENoZWNrUmVzcG9uc2USOgoGc3RhdHVzGAEgASgOMiIud29ybWZzLkhlYWx0aENoZWNrUmVzcG9uc2UuU3Rh\
-      dHVzUgZzdGF0dXMSGgoIcHJvYmxlbXMYAiADKAlSCHByb2JsZW1zIjMKBlN0YXR1cxILCgdVTktOT1dOEAASCwoHU0VSVklORxAB\
-      Eg8KC05PVF9TRVJWSU5HEAIi3gEKCU1ldGFFdmVudBIQCgNzZXEYASABKARSA3NlcRIqCgRraW5kGAIgASgOMhYud29ybWZzLk1l\
-      dGFFdmVudC5LaW5kUgRraW5kEhAKA2lubxgDIAEoBFIDaW5vEhYKBnBhcmVudBgEIAEoBFIGcGFyZW50Eh4KCmdlbmVyYXRpb24Y\
-      BSABKARSCmdlbmVyYXRpb24SEgoEbmFtZRgGIAEoDFIEbmFtZSI1CgRLaW5kEg8KC1VOU1BFQ0lGSUVEEAASCQoFSU5PREUQARII\
-      CgROQU1FEAISBwoDQUxMEAMyvxcKDVdvcm1GU1NlcnZpY2USNQoGTG9va3VwEhUud29ybWZzLkxvb2t1cFJlcXVlc3QaFC53b3Jt\
-      ZnMuQXR0clJlc3BvbnNlEjcKB0dldEF0dHISFi53b3JtZnMuR2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjcK\
-      B1NldEF0dHISFi53b3JtZnMuU2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjkKCFRydW5jYXRlEhcud29ybWZz\
-      LlRydW5jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtkaXISFC53b3JtZnMuTWtkaXJSZXF1ZXN0GhQud29y\
-      bWZzLkF0dHJSZXNwb25zZRItCgVSbWRpchIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlVubGluaxIV\
-      Lndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlJlbmFtZRIVLndvcm1mcy5SZW5hbWVSZXF1ZXN0Gg0ud29y\
-      bWZzLkVtcHR5EjcKB1N5bWxpbmsSFi53b3JtZnMuU3ltbGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KCFJlYWRM\
-      aW5rEhcud29ybWZzLlJlYWRMaW5rUmVxdWVzdBoYLndvcm1mcy5SZWFkTGlua1Jlc3BvbnNlEjEKBExpbmsSEy53b3JtZnMuTGlu\
-      a1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rbm9kEhQud29ybWZzLk1rbm9kUmVxdWVzdBoULndvcm1mcy5BdHRy\
-      UmVzcG9uc2USPAoHUmVhZERpchIWLndvcm1mcy5SZWFkRGlyUmVxdWVzdBoXLndvcm1mcy5SZWFkRGlyUmVzcG9uc2UwARI6CghH\
-      ZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGC53b3JtZnMuR2V0WGF0dHJSZXNwb25zZRIvCghTZXRYYXR0chIULndvcm1m\
-      cy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSPAoJTGlzdFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoZLndvcm1mcy5M\
-      aXN0WGF0dHJSZXNwb25zZRIyCgtSZW1vdmVYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSLwoGU3Rh\
-      dEZzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlN0YXRGc1Jlc3BvbnNlEjcKBkNyZWF0ZRIVLndvcm1mcy5DcmVhdGVSZXF1ZXN0\
-      GhYud29ybWZzLkNyZWF0ZVJlc3BvbnNlEjEKBE9wZW4SEy53b3JtZnMuT3BlblJlcXVlc3QaFC53b3JtZnMuT3BlblJlc3BvbnNl\
-      EjMKBFJlYWQSEy53b3JtZnMuUmVhZFJlcXVlc3QaFC53b3JtZnMuUmVhZFJlc3BvbnNlMAESNQoGTG9jYXRlEhMud29ybWZzLlJl\
-      YWRSZXF1ZXN0GhYud29ybWZzLkxvY2F0ZVJlc3BvbnNlEjYKBVdyaXRlEhQud29ybWZzLldyaXRlUmVxdWVzdBoVLndvcm1mcy5X\
-      cml0ZVJlc3BvbnNlKAESOwoJRmFsbG9jYXRlEhgud29ybWZzLkZhbGxvY2F0ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNl\
-      EjQKBVNoYXJlEhQud29ybWZzLlNoYXJlUmVxdWVzdBoVLndvcm1mcy5TaGFyZVJlc3BvbnNlEjQKBUZsdXNoEhUud29ybWZzLkhh\
-      bmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjQKBUZzeW5jEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMu\
-      QXR0clJlc3BvbnNlEjYKB1JlbGVhc2USFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoOTGVh\
-      c2VEaXJlY3RvcnkSFC53b3JtZnMuTGVhc2VSZXF1ZXN0GhUud29ybWZzLkxlYXNlUmVzcG9uc2USLAoKS2VlcExlYXNlcxIOLndv\
-      cm1mcy5MZWFzZXMaDi53b3JtZnMuTGVhc2VzEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5T\
-      dHJpcGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9u\
-      c2UoARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2Nr\
-      EhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVx\
-      dWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jl\
-      c3BvbnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3Bv\
-      bnNlEiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJACglDaGVja01hcmsSGC53b3JtZnMuQ2hl\
-      Y2tNYXJrUmVxdWVzdBoZLndvcm1mcy5DaGVja01hcmtSZXNwb25zZRJJCgxDaGVja1JlcXVlc3QSGy53b3JtZnMuQ2hlY2tSZXF1\
-      ZXN0UmVxdWVzdBocLndvcm1mcy5DaGVja1JlcXVlc3RSZXNwb25zZRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVzUmVx\
-      dWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEkIKCVN0b3JlRmlsZRIYLndvcm1mcy5TdG9yZUZpbGVSZXF1ZXN0Ghku\
-      d29ybWZzLlN0b3JlRmlsZVJlc3BvbnNlKAESSwoMUmV0cmlldmVGaWxlEhsud29ybWZzLlJldHJpZXZlRmlsZVJlcXVlc3QaHC53\
-      b3JtZnMuUmV0cmlldmVGaWxlUmVzcG9uc2UwARI2CgpEZWxldGVGaWxlEhkud29ybWZzLkRlbGV0ZUZpbGVSZXF1ZXN0Gg0ud29y\
-      bWZzLkVtcHR5Ek8KEFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFn\
-      ZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMu\
-      U3RvcmFnZVBvbGljeVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMuQ2x1c3RlclN0\
-      YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMuQ2x1c3RlclN0\
-      YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZRI5CgtIZWFs\
-      dGhDaGVjaxINLndvcm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRzEg0ud29ybWZz\
-      LkVtcHR5GhEud29ybWZzLk1ldGFFdmVudDABYgZwcm90bzM=
+      GAQgASgMUgRkYXRhEhQKBWJyaWVmGAUgASgIUgVicmllZhIYCgdkZXBvc2l0GAkgASgMUgdkZXBvc2l0EhQKBXN5bmNzGAogASgI\
+      UgVzeW5jcxIYCgdyZXF1ZXN0GA4gASgEUgdyZXF1ZXN0InsKDVdyaXRlUmVzcG9uc2USGAoHd3JpdHRlbhgBIAEoBFIHd3JpdHRl\
+      bhIgCgRhdHRyGAIgASgLMgwud29ybWZzLkF0dHJSBGF0dHISFgoGb2Zmc2V0GAMgASgEUgZvZmZzZXQSFgoGc3luY2VkGAQgASgI\
+      UgZzeW5jZWQiXAoLU2Vla1JlcXVlc3QSFgoGaGFuZGxlGAEgASgMUgZoYW5kbGUSFgoGb2Zmc2V0GAIgASgEUgZvZmZzZXQSHQoK\
+      ZmluZHNfaG9sZRgDIAEoCFIJZmluZHNIb2xlIiYKDFNlZWtSZXNwb25zZRIWCgZvZmZzZXQYASABKARSBm9mZnNldCKhAQoQRmFs\
+      bG9jYXRlUmVxdWVzdBIdCgNyZWYYASABKAsyCy53b3JtZnMuUmVmUgNyZWYSEgoEc2l6ZRgCIAEoBFIEc2l6ZRISCgRtb2RlGAMg\
+      ASgNUgRtb2RlEhYKBm9mZnNldBgEIAEoBFIGb2Zmc2V0EhQKBWJyaWVmGAUgASgIUgVicmllZhIYCgdyZXF1ZXN0GA4gASgEUgdy\
+      ZXF1ZXN0ImoKDFNoYXJlUmVxdWVzdBIWCgZoYW5kbGUYASABKAxSBmhhbmRsZRIWCgZzb3VyY2UYAiABKAxSBnNvdXJjZRIWCgZv\
+      ZmZzZXQYAyABKARSBm9mZnNldBISCgRzaXplGAQgASgEUgRzaXplIkUKDVNoYXJlUmVzcG9uc2USEgoEc2l6ZRgBIAEoBFIEc2l6\
+      ZRIgCgRhdHRyGAIgASgLMgwud29ybWZzLkF0dHJSBGF0dHIiawoNSGFuZGxlUmVxdWVzdBIWCgZoYW5kbGUYASABKAxSBmhhbmRs\
+      ZRIaCghkYXRhc3luYxgCIAEoCFIIZGF0YXN5bmMSEAoDaW5vGAMgASgEUgNpbm8SFAoFYnJpZWYYBSABKAhSBWJyaWVmIkEKEkNy\
+      ZWF0ZUZpbGVzUmVxdWVzdBIrCgVmaWxlcxgBIAMoCzIVLndvcm1mcy5DcmVhdGVSZXF1ZXN0UgVmaWxlcyJ2CgxMZWFzZVJlcXVl\
+      c3QSEAoDaW5vGAEgASgEUgNpbm8SFgoGc2VyaWFsGAIgASgEUgZzZXJpYWwSFAoFYmxvY2sYAyABKARSBWJsb2NrEiYKBmNhbGxl\
+      chgPIAEoCzIOLndvcm1mcy5DYWxsZXJSBmNhbGxlciK/AQoNTGVhc2VSZXNwb25zZRIgCgRhdHRyGAEgASgLMgwud29ybWZzLkF0\
+      dHJSBGF0dHISFAoFbmFtZXMYAiADKAxSBW5hbWVzEhoKCGNvbXBsZXRlGAMgASgIUghjb21wbGV0ZRIUCgVibG9jaxgEIAEoBFIF\
+      YmxvY2sSHgoDbm93GAUgASgLMgwud29ybWZzLlRpbWVSA25vdxIkCgVvd25lchgGIAEoCzIOLndvcm1mcy5DYWxsZXJSBW93bmVy\
+      IjYKBkxlYXNlcxIYCgdzZXJpYWxzGAEgAygEUgdzZXJpYWxzEhIKBGxhc3QYAiABKARSBGxhc3QilQEKDVN0cmlwZVJlcXVlc3QS\
+      FwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEiEKDHN0cmlwZV9pbmRleBgCIAEoBFILc3RyaXBlSW5kZXgSHgoKZ2VuZXJhdGlvbhgD\
+      IAEoBFIKZ2VuZXJhdGlvbhISCgRkYXRhGAQgASgMUgRkYXRhEhQKBWNyYzMyGAUgASgHUgVjcmMzMiKeAQoOU3RyaXBlUmVzcG9u\
+      c2USIQoMc3RyaXBlX2luZGV4GAEgASgEUgtzdHJpcGVJbmRleBIeCgpnZW5lcmF0aW9uGAIgASgEUgpnZW5lcmF0aW9uEhIKBGRh\
+      dGEYAyABKAxSBGRhdGESFAoFY3JjMzIYBCABKAdSBWNyYzMyEh8KC3N0cmlwZV9zaXplGAUgASgEUgpzdHJpcGVTaXplIsMCCghM\
+      b2NrSW5mbxIXCgdsb2NrX2lkGAEgASgMUgZsb2NrSWQSKQoEbW9kZRgCIAEoDjIVLndvcm1mcy5Mb2NrSW5mby5Nb2RlUgRtb2Rl\
+      EhQKBXN0YXJ0GAMgASgEUgVzdGFydBIQCgNlbmQYBCABKARSA2VuZBIUCgVvd25lchgFIAEoCVIFb3duZXISFQoGdHRsX21zGAYg\
+      ASgNUgV0dGxNcxIUCgVlcG9jaBgHIAEoBFIFZXBvY2gSIQoMb3duZXJfbnVtYmVyGAggASgEUgtvd25lck51bWJlchIdCgp3aG9s\
+      ZV9maWxlGAkgASgIUgl3aG9sZUZpbGUSGAoHcHJvY2VzcxgKIAEoDVIHcHJvY2VzcyIsCgRNb2RlEg8KC1VOU1BFQ0lGSUVEEAAS\
+      CAoEUkVBRBABEgkKBVdSSVRFEAIihQEKC0xvY2tSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZhIkCgRsb2Nr\
+      GAIgASgLMhAud29ybWZzLkxvY2tJbmZvUgRsb2NrEhcKB3dhaXRfbXMYAyABKA1SBndhaXRNcxIYCgdyZWNsYWltGAQgASgIUgdy\
+      ZWNsYWltInoKDExvY2tSZXNwb25zZRIkCgRsb2NrGAEgASgLMhAud29ybWZzLkxvY2tJbmZvUgRsb2NrEhgKB2dyYW50ZWQYAiAB\
+      KAhSB2dyYW50ZWQSKgoHYmxvY2tlchgDIAEoCzIQLndvcm1mcy5Mb2NrSW5mb1IHYmxvY2tlciJIChJPcGVuU2Vzc2lvblJlcXVl\
+      c3QSGgoIcHJldmlvdXMYASABKAlSCHByZXZpb3VzEhYKBmNsaWVudBgCIAEoCVIGY2xpZW50Is0CChNPcGVuU2Vzc2lvblJlc3Bv\
+      bnNlEhgKB3Nlc3Npb24YASABKAlSB3Nlc3Npb24SFQoGdHRsX21zGAIgASgNUgV0dGxNcxIUCgVlcG9jaBgDIAEoBFIFZXBvY2gS\
+      IgoEdXNlchgFIAEoCzIOLndvcm1mcy5DYWxsZXJSBHVzZXISEgoEcm9sZRgGIAEoCVIEcm9sZRIcCgluYW1lc3BhY2UYByABKAxS\
+      CW5hbWVzcGFjZRIeCgNub3cYCCABKAsyDC53b3JtZnMuVGltZVIDbm93EhcKB2Jvb3RfaWQYCSABKAlSBmJvb3RJZBISCgRtYXJr\
+      GAogASgJUgRtYXJrEiEKDGRpcmVjdF9yZWFkcxgLIAEoCFILZGlyZWN0UmVhZHMSKQoQcmVjb3Jkc19yZXF1ZXN0cxgMIAEoCFIP\
+      cmVjb3Jkc1JlcXVlc3RzIiYKEENoZWNrTWFya1JlcXVlc3QSEgoEbWFyaxgBIAEoCVIEbWFyayIyChFDaGVja01hcmtSZXNwb25z\
+      ZRIdCgppc19kdXJhYmxlGAEgASgIUglpc0R1cmFibGUiegoTQ2hlY2tSZXF1ZXN0UmVxdWVzdBIcCgluYW1lc3BhY2UYASABKAxS\
+      CW5hbWVzcGFjZRIYCgdyZXF1ZXN0GAIgASgEUgdyZXF1ZXN0EisKCnNlbnRfYWZ0ZXIYAyABKAsyDC53b3JtZnMuVGltZVIJc2Vu\
+      dEFmdGVyIqABChRDaGVja1JlcXVlc3RSZXNwb25zZRI+CgdvdXRjb21lGAEgASgOMiQud29ybWZzLkNoZWNrUmVxdWVzdFJlc3Bv\
+      bnNlLk91dGNvbWVSB291dGNvbWUSEAoDaW5vGAIgASgEUgNpbm8iNgoHT3V0Y29tZRILCgdVTktOT1dOEAASDAoIRVhFQ1VURUQQ\
+      ARIQCgxOT1RfRVhFQ1VURUQQAiJfChBMaXN0RmlsZXNSZXF1ZXN0EhYKBnByZWZpeBgBIAEoCVIGcHJlZml4EhYKBmN1cnNvchgC\
+      IAEoDFIGY3Vyc29yEhsKCXBhZ2Vfc2l6ZRgDIAEoDVIIcGFnZVNpemUi0wEKCEZpbGVJbmZvEhcKB2ZpbGVfaWQYASABKAxSBmZp\
+      bGVJZBISCgRwYXRoGAIgASgJUgRwYXRoEhIKBHNpemUYAyABKARSBHNpemUSIQoMc3RyaXBlX2NvdW50GAQgASgEUgtzdHJpcGVD\
+      b3VudBIfCgtjaHVua19jb3VudBgFIAEoBFIKY2h1bmtDb3VudBImCgdjcmVhdGVkGAYgASgLMgwud29ybWZzLlRpbWVSB2NyZWF0\
+      ZWQSGgoIY2hlY2tzdW0YByABKAdSCGNoZWNrc3VtIm4KEUxpc3RGaWxlc1Jlc3BvbnNlEiYKBWZpbGVzGAEgAygLMhAud29ybWZz\
+      LkZpbGVJbmZvUgVmaWxlcxIfCgtuZXh0X2N1cnNvchgCIAEoDFIKbmV4dEN1cnNvchIQCgNlbmQYAyABKAhSA2VuZCLOAgoQU3Rv\
+      cmVGaWxlUmVxdWVzdBISCgRwYXRoGAEgASgJUgRwYXRoEhIKBG1vZGUYAiABKA1SBG1vZGUSJgoGcG9saWN5GAMgASgLMg4ud29y\
+      bWZzLlBvbGljeVIGcG9saWN5EhIKBGRhdGEYBCABKAxSBGRhdGESHAoJZXhjbHVzaXZlGAUgASgIUglleGNsdXNpdmUSFwoHZmls\
+      ZV9pZBgGIAEoDFIGZmlsZUlkEiIKBW10aW1lGAcgASgLMgwud29ybWZzLlRpbWVSBW10aW1lEhcKBHNpemUYCCABKARIAFIEc2l6\
+      ZYgBARIZCgVjcmMzMhgJIAEoB0gBUgVjcmMzMogBARIkCgtzb3VyY2VfbW9kZRgKIAEoDUgCUgpzb3VyY2VNb2RliAEBQgcKBV9z\
+      aXplQggKBl9jcmMzMkIOCgxfc291cmNlX21vZGUiVgoRU3RvcmVGaWxlUmVzcG9uc2USFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlk\
+      EhIKBHNpemUYAiABKARSBHNpemUSFAoFY3JjMzIYAyABKAdSBWNyYzMyIjQKE1JldHJpZXZlRmlsZVJlcXVlc3QSHQoDcmVmGAEg\
+      ASgLMgsud29ybWZzLlJlZlIDcmVmIioKFFJldHJpZXZlRmlsZVJlc3BvbnNlEhIKBGRhdGEYASABKAxSBGRhdGEiMgoRRGVsZXRl\
+      RmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIl0KFFN0b3JhZ2VQb2xpY3lSZXF1ZXN0Eh0KCnNjb3Bl\
+      X3BhdGgYASABKAlSCXNjb3BlUGF0aBImCgZwb2xpY3kYAiABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiPwoVU3RvcmFnZVBv\
+      bGljeVJlc3BvbnNlEiYKBnBvbGljeRgBIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSIsChFOb2RlSGVhbHRoUmVxdWVzdBIX\
+      Cgdub2RlX2lkGAEgASgJUgZub2RlSWQiuQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlza0lkEhIKBHBhdGgYAiAB\
+      KAlSBHBhdGgSHwoLdG90YWxfYnl0ZXMYAyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEoBFIJZnJlZUJ5dGVzEhQK\
+      BXN0YXRlGAUgASgJUgVzdGF0ZRIUCgVlcnJvchgGIAEoCVIFZXJyb3ISEgoEbmFtZRgHIAEoCVIEbmFtZSL7AQoKTm9kZVN0YXR1\
+      cxIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSFwoHcGVlcl9pZBgCIAEoCVIGcGVlcklkEhQKBXN0YXRlGAMgASgJUgVzdGF0ZRIp\
+      CglsYXN0X3NlZW4YBCABKAsyDC53b3JtZnMuVGltZVIIbGFzdFNlZW4SFQoGcnR0X21zGAUgASgNUgVydHRNcxIfCgthcHBsaWVk\
+      X3NlcRgGIAEoBFIKYXBwbGllZFNlcRIoCgVkaXNrcxgHIAMoCzISLndvcm1mcy5EaXNrU3RhdHVzUgVkaXNrcxIYCgd2ZXJzaW9u\
+      GAggASgJUgd2ZXJzaW9uIp4EChVDbHVzdGVyU3RhdHVzUmVzcG9uc2USEgoEdGVybRgBIAEoBFIEdGVybRIWCgZtYXN0ZXIYAiAB\
+      KAlSBm1hc3RlchIoCgVub2RlcxgDIAMoCzISLndvcm1mcy5Ob2RlU3RhdHVzUgVub2RlcxIpChBkZWdyYWRlZF9zdHJpcGVzGAQg\
+      ASgEUg9kZWdyYWRlZFN0cmlwZXMSIQoMbG9zdF9zdHJpcGVzGAUgASgEUgtsb3N0U3RyaXBlcxIlCg5yZXBhaXJfYmFja2xvZxgG\
+      IAEoBFINcmVwYWlyQmFja2xvZxJICgpyZWR1bmRhbmN5GAcgAygLMigud29ybWZzLkNsdXN0ZXJTdGF0dXNSZXNwb25zZS5SZWR1\
+      bmRhbmN5UgpyZWR1bmRhbmN5EiUKDm5hcnJvd19zdHJpcGVzGAggASgEUg1uYXJyb3dTdHJpcGVzEhoKCGFjdGl2aXR5GAkgASgJ\
+      UghhY3Rpdml0eRIpChBleGFtaW5lZF9zdHJpcGVzGAogASgEUg9leGFtaW5lZFN0cmlwZXMSIwoNdG90YWxfc3RyaXBlcxgLIAEo\
+      BFIMdG90YWxTdHJpcGVzGl0KClJlZHVuZGFuY3kSHwoLc3BhcmVfZGlza3MYASABKA1SCnNwYXJlRGlza3MSGAoHc3RyaXBlcxgC\
+      IAEoBFIHc3RyaXBlcxIUCgVieXRlcxgDIAEoBFIFYnl0ZXMiiAEKEUxpc3ROb2Rlc1Jlc3BvbnNlEjQKBW5vZGVzGAEgAygLMh4u\
+      d29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlLk5vZGVSBW5vZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhwKCWFk\
+      ZHJlc3NlcxgCIAMoCVIJYWRkcmVzc2VzIqIBChNIZWFsdGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1cxgBIAEoDjIiLndvcm1mcy5I\
+      ZWFsdGhDaGVja1Jlc3BvbnNlLlN0YXR1c1IGc3RhdHVzEhoKCHByb2JsZW1zGAIgAygJUghwcm9ibGVtcyIzCgZTdGF0dXMSCwoH\
+      VU5LTk9XThAAEgsKB1NFUlZJTkcQARIPCgtOT1RfU0VSVklORxACIt4BCglNZXRhRXZlbnQSEAoDc2VxGAEgASgEUgNzZXESKgoE\
+      a2luZBgCIAEoDjIWLndvcm1mcy5NZXRhRXZlbnQuS2luZFIEa2luZBIQCgNpbm8YAyABKARSA2lubxIWCgZwYXJlbnQYBCABKARS\
+      BnBhcmVudBIeCgpnZW5lcmF0aW9uGAUgASgEUgpnZW5lcmF0aW9uEhIKBG5hbWUYBiABKAxSBG5hbWUiNQoES2luZBIPCgtVTlNQ\
+      RUNJRklFRBAAEgkKBUlOT0RFEAESCAoETkFNRRACEgcKA0FMTBADMqwYCg1Xb3JtRlNTZXJ2aWNlEjUKBkxvb2t1cBIVLndvcm1m\
+      cy5Mb29rdXBSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI3CgdHZXRBdHRyEhYud29ybWZzLkdldEF0dHJSZXF1ZXN0GhQu\
+      d29ybWZzLkF0dHJSZXNwb25zZRI3CgdTZXRBdHRyEhYud29ybWZzLlNldEF0dHJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25z\
+      ZRI5CghUcnVuY2F0ZRIXLndvcm1mcy5UcnVuY2F0ZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rZGlyEhQud29y\
+      bWZzLk1rZGlyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USLQoFUm1kaXISFS53b3JtZnMuVW5saW5rUmVxdWVzdBoNLndv\
+      cm1mcy5FbXB0eRIuCgZVbmxpbmsSFS53b3JtZnMuVW5saW5rUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIuCgZSZW5hbWUSFS53b3Jt\
+      ZnMuUmVuYW1lUmVxdWVzdBoNLndvcm1mcy5FbXB0eRI3CgdTeW1saW5rEhYud29ybWZzLlN5bWxpbmtSZXF1ZXN0GhQud29ybWZz\
+      LkF0dHJSZXNwb25zZRI9CghSZWFkTGluaxIXLndvcm1mcy5SZWFkTGlua1JlcXVlc3QaGC53b3JtZnMuUmVhZExpbmtSZXNwb25z\
+      ZRIxCgRMaW5rEhMud29ybWZzLkxpbmtSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa25vZBIULndvcm1mcy5Na25v\
+      ZFJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjwKB1JlYWREaXISFi53b3JtZnMuUmVhZERpclJlcXVlc3QaFy53b3JtZnMu\
+      UmVhZERpclJlc3BvbnNlMAESOgoIR2V0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghgud29ybWZzLkdldFhhdHRyUmVzcG9u\
+      c2USLwoIU2V0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjwKCUxpc3RYYXR0chIULndvcm1mcy5Y\
+      YXR0clJlcXVlc3QaGS53b3JtZnMuTGlzdFhhdHRyUmVzcG9uc2USMgoLUmVtb3ZlWGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0\
+      Gg0ud29ybWZzLkVtcHR5Ei8KBlN0YXRGcxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5TdGF0RnNSZXNwb25zZRI3CgZDcmVhdGUS\
+      FS53b3JtZnMuQ3JlYXRlUmVxdWVzdBoWLndvcm1mcy5DcmVhdGVSZXNwb25zZRIxCgRPcGVuEhMud29ybWZzLk9wZW5SZXF1ZXN0\
+      GhQud29ybWZzLk9wZW5SZXNwb25zZRIzCgRSZWFkEhMud29ybWZzLlJlYWRSZXF1ZXN0GhQud29ybWZzLlJlYWRSZXNwb25zZTAB\
+      EjUKBkxvY2F0ZRITLndvcm1mcy5SZWFkUmVxdWVzdBoWLndvcm1mcy5Mb2NhdGVSZXNwb25zZRI2CgVXcml0ZRIULndvcm1mcy5X\
+      cml0ZVJlcXVlc3QaFS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5GYWxsb2NhdGVSZXF1ZXN0\
+      GhQud29ybWZzLkF0dHJSZXNwb25zZRIxCgRTZWVrEhMud29ybWZzLlNlZWtSZXF1ZXN0GhQud29ybWZzLlNlZWtSZXNwb25zZRI0\
+      CgVTaGFyZRIULndvcm1mcy5TaGFyZVJlcXVlc3QaFS53b3JtZnMuU2hhcmVSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5k\
+      bGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGc3luYxIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0\
+      dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KDkxlYXNl\
+      RGlyZWN0b3J5EhQud29ybWZzLkxlYXNlUmVxdWVzdBoVLndvcm1mcy5MZWFzZVJlc3BvbnNlEiwKCktlZXBMZWFzZXMSDi53b3Jt\
+      ZnMuTGVhc2VzGg4ud29ybWZzLkxlYXNlcxI4CgtDcmVhdGVGaWxlcxIaLndvcm1mcy5DcmVhdGVGaWxlc1JlcXVlc3QaDS53b3Jt\
+      ZnMuRW1wdHkSPQoKUmVhZFN0cmlwZRIVLndvcm1mcy5TdHJpcGVSZXF1ZXN0GhYud29ybWZzLlN0cmlwZVJlc3BvbnNlMAESPgoL\
+      V3JpdGVTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVSZXNwb25zZSgBEjgKC0FjcXVpcmVMb2Nr\
+      EhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI2CglSZW5ld0xvY2sSEy53b3JtZnMuTG9ja1JlcXVl\
+      c3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjgKC1JlbGVhc2VMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tS\
+      ZXNwb25zZRI1CghUZXN0TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USRgoLT3BlblNlc3Np\
+      b24SGi53b3JtZnMuT3BlblNlc3Npb25SZXF1ZXN0Ghsud29ybWZzLk9wZW5TZXNzaW9uUmVzcG9uc2USLAoMQ2xvc2VTZXNzaW9u\
+      Eg0ud29ybWZzLkVtcHR5Gg0ud29ybWZzLkVtcHR5EkAKCUNoZWNrTWFyaxIYLndvcm1mcy5DaGVja01hcmtSZXF1ZXN0Ghkud29y\
+      bWZzLkNoZWNrTWFya1Jlc3BvbnNlEkkKDENoZWNrUmVxdWVzdBIbLndvcm1mcy5DaGVja1JlcXVlc3RSZXF1ZXN0Ghwud29ybWZz\
+      LkNoZWNrUmVxdWVzdFJlc3BvbnNlEkIKCUxpc3RGaWxlcxIYLndvcm1mcy5MaXN0RmlsZXNSZXF1ZXN0Ghkud29ybWZzLkxpc3RG\
+      aWxlc1Jlc3BvbnNlMAESQgoJU3RvcmVGaWxlEhgud29ybWZzLlN0b3JlRmlsZVJlcXVlc3QaGS53b3JtZnMuU3RvcmVGaWxlUmVz\
+      cG9uc2UoARJLCgxSZXRyaWV2ZUZpbGUSGy53b3JtZnMuUmV0cmlldmVGaWxlUmVxdWVzdBocLndvcm1mcy5SZXRyaWV2ZUZpbGVS\
+      ZXNwb25zZTABEjYKCkRlbGV0ZUZpbGUSGS53b3JtZnMuRGVsZXRlRmlsZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSTwoQU2V0U3Rv\
+      cmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9uc2USTwoQ\
+      R2V0U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9u\
+      c2USQAoQR2V0Q2x1c3RlclN0YXR1cxINLndvcm1mcy5FbXB0eRodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2USSQoNR2V0\
+      Tm9kZUhlYWx0aBIZLndvcm1mcy5Ob2RlSGVhbHRoUmVxdWVzdBodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2USNQoJTGlz\
+      dE5vZGVzEg0ud29ybWZzLkVtcHR5Ghkud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlEjkKC0hlYWx0aENoZWNrEg0ud29ybWZzLkVt\
+      cHR5Ghsud29ybWZzLkhlYWx0aENoZWNrUmVzcG9uc2USMQoLV2F0Y2hFdmVudHMSDS53b3JtZnMuRW1wdHkaES53b3JtZnMuTWV0\
+      YUV2ZW50MAFiBnByb3RvMw==
       """
 
   /// The service's methods.
@@ -2979,6 +3044,10 @@ public enum Wormfs_WormFSService {
     public static let fallocate = GRPC.GRPCMethod<Wormfs_FallocateRequest, Wormfs_AttrResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "Fallocate"), .unary)
 
+    /// Finds the next data or hole, as lseek(2) does. It fails with ENXIO if there is none before the end of the file.
+    public static let seek = GRPC.GRPCMethod<Wormfs_SeekRequest, Wormfs_SeekResponse>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "Seek"), .unary)
+
     /// Extends a file by content of another one, which has the same offset there, without storing it again.
     public static let share = GRPC.GRPCMethod<Wormfs_ShareRequest, Wormfs_ShareResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "Share"), .unary)
@@ -3002,6 +3071,10 @@ public enum Wormfs_WormFSService {
     /// Gives all other leases up to `last` back. If any are kept, waits up to a second for recalls, and returns these.
     public static let keepLeases = GRPC.GRPCMethod<Wormfs_Leases, Wormfs_Leases>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "KeepLeases"), .unary)
+
+    /// Creates files that the client has created under leases and has closed, with one commit. It creates all files or none.
+    public static let createFiles = GRPC.GRPCMethod<Wormfs_CreateFilesRequest, Wormfs_Empty>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "CreateFiles"), .unary)
 
     /// The method `ReadStripe`.
     public static let readStripe = GRPC.GRPCMethod<Wormfs_StripeRequest, Wormfs_StripeResponse>(
@@ -3170,6 +3243,9 @@ public enum Wormfs_WormFSService {
         .unary(Methods.fallocate) { request, call throws(GRPC.GRPCStatus) in
           try await provider.fallocate(request, call)
         },
+        .unary(Methods.seek) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.seek(request, call)
+        },
         .unary(Methods.share) { request, call throws(GRPC.GRPCStatus) in
           try await provider.share(request, call)
         },
@@ -3187,6 +3263,9 @@ public enum Wormfs_WormFSService {
         },
         .unary(Methods.keepLeases) { request, call throws(GRPC.GRPCStatus) in
           try await provider.keepLeases(request, call)
+        },
+        .unary(Methods.createFiles) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.createFiles(request, call)
         },
         .serverStreaming(Methods.readStripe) { request, responses, call throws(GRPC.GRPCStatus) in
           try await provider.readStripe(request, responses, call)
@@ -3381,6 +3460,11 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
     _ request: Wormfs_FallocateRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Wormfs_AttrResponse
 
+  /// Finds the next data or hole, as lseek(2) does. It fails with ENXIO if there is none before the end of the file.
+  func seek(
+    _ request: Wormfs_SeekRequest, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_SeekResponse
+
   /// Extends a file by content of another one, which has the same offset there, without storing it again.
   func share(
     _ request: Wormfs_ShareRequest, _ call: GRPC.GRPCCall
@@ -3410,6 +3494,11 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
   func keepLeases(
     _ request: Wormfs_Leases, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Wormfs_Leases
+
+  /// Creates files that the client has created under leases and has closed, with one commit. It creates all files or none.
+  func createFiles(
+    _ request: Wormfs_CreateFilesRequest, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty
 
   /// The method `ReadStripe`.
   func readStripe(
@@ -3705,6 +3794,13 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     try await self.caller.unary(Wormfs_WormFSService.Methods.fallocate, request, options)
   }
 
+  /// Finds the next data or hole, as lseek(2) does. It fails with ENXIO if there is none before the end of the file.
+  public func seek(
+    _ request: Wormfs_SeekRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_SeekResponse {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.seek, request, options)
+  }
+
   /// Extends a file by content of another one, which has the same offset there, without storing it again.
   public func share(
     _ request: Wormfs_ShareRequest, _ options: GRPC.GRPCCallOptions = .init()
@@ -3745,6 +3841,13 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     _ request: Wormfs_Leases, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> Wormfs_Leases {
     try await self.caller.unary(Wormfs_WormFSService.Methods.keepLeases, request, options)
+  }
+
+  /// Creates files that the client has created under leases and has closed, with one commit. It creates all files or none.
+  public func createFiles(
+    _ request: Wormfs_CreateFilesRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.createFiles, request, options)
   }
 
   /// The method `ReadStripe`.

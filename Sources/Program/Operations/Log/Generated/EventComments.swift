@@ -225,6 +225,13 @@ enum EventComments {
     varve.files.v1.DiskNumbered.disk_id 16 bytes: the disk's id in the cluster.
     varve.files.v1.LockHolderChanged A client on another machine has begun to use locks, or has gone. After a restart the node waits for such clients to reclaim their locks before it grants others.
     varve.files.v1.LockHolderChanged.client 16 bytes. A UUID of version 8 stands for a mount with leases of directories, and ends with its first reserved inode number.
+    varve.files.v1.PathLockChanged A lock of WebDAV was granted, refreshed or removed.
+    varve.files.v1.PathLockChanged.expires_ms In milliseconds since 1970. A removal has 0, and none of the following fields.
+    varve.files.v1.PathLockChanged.changed_ms The time of the change. Locks that have expired by then are forgotten.
+    varve.files.v1.PathLockChanged.path The locked path, with a slash before each name.
+    varve.files.v1.PathLockChanged.is_deep The lock covers everything below its path.
+    varve.files.v1.PathLockChanged.user The user who may submit the token.
+    varve.files.v1.PathLockChanged.owner The client's description of itself, as an XML document.
     varve.files.v1.SnapshotCreated The state of the file system after all earlier events is kept.
     varve.files.v1.SnapshotCreated.number Never used again.
     varve.files.v1.SnapshotCreated.schedule The schedule that has created it; empty if a user has.

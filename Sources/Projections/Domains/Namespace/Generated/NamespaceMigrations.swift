@@ -255,6 +255,18 @@ enum NamespaceMigrations {
 
         CREATE INDEX kept_stripes_by_origin ON kept_stripes (origin, stripe);
         """#),
+    Migration(
+      2, "path_locks",
+      #"""
+        -- The locks of WebDAV. An expired lock stays until the next change of any lock.
+        CREATE TABLE path_locks (
+          token TEXT NOT NULL,
+          expires_ms INTEGER NOT NULL,
+          -- The last PathLockChanged event of the lock.
+          event BLOB NOT NULL,
+          PRIMARY KEY (token)
+        ) STRICT, WITHOUT ROWID;
+        """#),
   ]
 
   static let indexes = #"""

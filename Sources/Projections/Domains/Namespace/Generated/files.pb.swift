@@ -762,6 +762,58 @@ public struct Varve_Files_V1_LockHolderChanged: Protobuf.Message {
   ])
 }
 
+/// A lock of WebDAV was granted, refreshed or removed.
+public struct Varve_Files_V1_PathLockChanged: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var token: String = ""
+
+  /// In milliseconds since 1970. A removal has 0, and none of the following fields.
+  public var expiresMs: Int64 = 0
+
+  /// The time of the change. Locks that have expired by then are forgotten.
+  public var changedMs: Int64 = 0
+
+  /// The locked path, with a slash before each name.
+  public var path: ByteBuffer {
+    get { self._path ?? ByteBuffer() }
+    set { self._path = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var isDirectory: Bool = false
+
+  public var isExclusive: Bool = false
+
+  /// The lock covers everything below its path.
+  public var isDeep: Bool = false
+
+  /// The user who may submit the token.
+  public var user: String = ""
+
+  /// The client's description of itself, as an XML document.
+  public var owner: ByteBuffer {
+    get { self._owner ?? ByteBuffer() }
+    set { self._owner = newValue.isEmpty ? nil : newValue }
+  }
+
+  private var _path: ByteBuffer?
+  private var _owner: ByteBuffer?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.PathLockChanged", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.token)),
+    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.expiresMs)),
+    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.changedMs)),
+    .plain(4, .bytes, MemoryLayout<Self>.offset(of: \._path)),
+    .plain(5, .bool, MemoryLayout<Self>.offset(of: \.isDirectory)),
+    .plain(6, .bool, MemoryLayout<Self>.offset(of: \.isExclusive)),
+    .plain(7, .bool, MemoryLayout<Self>.offset(of: \.isDeep)),
+    .plain(8, .string, MemoryLayout<Self>.offset(of: \.user)),
+    .plain(9, .bytes, MemoryLayout<Self>.offset(of: \._owner)),
+  ])
+}
+
 /// The state of the file system after all earlier events is kept.
 public struct Varve_Files_V1_SnapshotCreated: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
