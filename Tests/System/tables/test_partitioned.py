@@ -91,6 +91,21 @@ def test_an_event_in_the_wrong_partition_is_rejected(node):
     assert len(rejects) == 2 and any("belongs to another partition" in json.dumps(line) for line in rejects)
 
 
+def test_a_long_history_gives_the_same_rows_after_a_revision(node):
+    """From 1,024 events on, PostgreSQL gets the partitions of a revision over several connections."""
+    bank, count = open_branches(node, "long"), 200
+    for branch in NAMES:
+        bank.append(*(moved(branch, number, *("ab" if number % 2 else "ba"), 1) for number in range(2, count + 2)))
+    # The new column needs a replay.
+    noted = BRANCHES.replace("id text, ", "id text, note text default 'new', ")
+    noted = noted.replace("into accounts values", "into accounts (branch, id, cents) values")
+    bank.declare(noted, 1)
+    assert balances(bank) == balances(bank, {"note": "new"}) == PAID
+    for branch in NAMES:
+        assert bank.get("queries/branch", {"name": branch})["rows"] == [{"cents": TOTAL, "transfers": count + 1}]
+    assert bank.append(moved(NAMES[0], count + 2, "a", "b", 1))["versions"] == [count + 3]
+
+
 def test_the_same_file_runs_on_three_nodes_and_comes_back_from_a_backup(folder):
     with Cluster(folder, 3, lambda node: ports(node.host) | TOKENS).start() as cluster:
         bank = open_branches(cluster.followers()[0], "branches")
