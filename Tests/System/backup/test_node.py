@@ -269,6 +269,12 @@ def test_a_file_that_was_edited_around_the_moment_returns_as_in_the_earlier_back
     verify_node(restored)
 
 
+def remove_packs(node):
+    for packs in node.folder.glob("d*/packs"):
+        shutil.rmtree(packs)
+    assert not node.chunks()
+
+
 @pytest.mark.needs("root", "fuse")
 def test_an_older_version_with_the_same_checksum_is_not_taken_for_the_content(folder):
     def pages(text):
@@ -283,8 +289,7 @@ def test_an_older_version_with_the_same_checksum_is_not_taken_for_the_content(fo
         with open(mount / "ledger", "r+b", 0) as file:
             file.write(pages(b"balance 0"))
         node.stop()
-    for chunk in node.chunks():
-        os.remove(chunk)
+    remove_packs(node)
     assert "/ledger has too few chunks" in recover(node, place, code=DATA_LOST).stderr
 
 
@@ -300,8 +305,7 @@ def test_a_stripe_that_was_merged_after_the_backup_is_made_from_its_patches(fold
         patched, node.settings["files.merge_delay"] = set(node.chunks()), "1s"
         node.start().wait_until("the merge", lambda: patched.isdisjoint(node.chunks()))
         node.stop()
-    for chunk in node.chunks():
-        os.remove(chunk)
+    remove_packs(node)
     recover(node, place)
     assert node.retrieve("/database") == b"patch" + content[5:]
 

@@ -455,8 +455,8 @@ def test_damage_counts_for_a_removal_and_after_a_failover_and_a_dead_node_is_reb
         cluster.start().wait_for_disks()
         cluster.command("scrub", "set", "files", "--pause")
         # Each of the three copies is too large for a pack, in which a chunk could move.
-        cluster.command("cluster", "policy", "set", "/small", "--data-chunks=1", "--parity-chunks=2")
-        cluster.store("/small/file", os.urandom(100_000))
+        cluster.command("cluster", "policy", "set", "/small", "--data-chunks=1", "--parity-chunks=2", "--stripe=2MiB")
+        cluster.store("/small/file", os.urandom(1_100_000))
         old, (new, third) = cluster.leader(), cluster.followers()
         chunks = [chunk for node in (old, new, third) for chunk in cluster.chunks(node)]
         for chunk in chunks[:2]:

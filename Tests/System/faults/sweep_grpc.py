@@ -142,6 +142,7 @@ class Files(Service):
         "GetAttr",
         "ReadLink",
         "Read",
+        "Seek",
         "ReadDir",
         "ReadStripe",
         "RetrieveFile",
@@ -157,7 +158,7 @@ class Files(Service):
         super().__init__(self.client.channel, self.client.service.full_name)
         # The last form of a reference is a handle, which Fallocate needs and a symbolic link cannot have.
         self.REFUSED = [("ReadLink", 3), *(("Fallocate", form) for form in range(3)), *(self.ADMINISTRATION if uid else ())]
-        self.home_name, self.handle = new_name(), None
+        self.home_name, self.handle, self.session = new_name(), None, ""
         with Client(node, "local") as root:
             self.home = root.Mkdir(parent=1, name=self.home_name.encode(), mode=0o777).attr.ino
 
@@ -170,7 +171,20 @@ class Files(Service):
             call for call in super().calls() if self.uid or call[0] in (*self.ADMINISTRATION, "SetAttr", "StoreFile", "Mknod")
         ]
 
+    def leased_files(self):
+        """The values for files that a client with a name has created under a lease."""
+        moment = {"sec": int(time.time()), "nsec": 0}
+        self.session = self.call("OpenSession", previous=self.session, client="sweep").session
+        self.metadata = [("wormfs-session", self.session)]
+        directory = self.call("Mkdir", parent=self.home, name=new_name().encode(), mode=0o755).attr.ino
+        block = self.call("LeaseDirectory", ino=directory, serial=1).block
+        file = {"parent": directory, "name": b"file", "mode": 0o644, "ino": block, "crtime": moment, "content": b"x"}
+        return {"files": [file, file | {"name": b"other", "ino": block + 1}]}
+
     def values(self, name):
+        self.metadata = ()
+        if name == "CreateFiles":
+            return self.leased_files()
         if self.handle:
             self.client.outcome("Release", {"handle": self.handle})
         existing, absent = new_name().encode(), new_name().encode()
@@ -182,7 +196,7 @@ class Files(Service):
             created = self.call("Create", parent=self.home, name=existing, mode=0o644, open_flags=os.O_RDWR)
             attributes, self.handle = created.attr, created.handle
         ref, moment = {"ino": attributes.ino}, {"sec": int(time.time()), "nsec": 0}
-        if name in ("Read", "ReadStripe", "RetrieveFile", "Truncate", "Write", "Fallocate"):
+        if name in ("Read", "ReadStripe", "RetrieveFile", "Truncate", "Write", "Fallocate", "Seek"):
             self.call("Write", handle=self.handle, data=b"content")
         if name.endswith("Stripe"):
             self.call("Fsync", handle=self.handle)

@@ -53,7 +53,7 @@ def wait_for_erasure(folder):
 
 
 def large(marker):
-    """Content whose chunks are too large for packs."""
+    """Content whose chunks are too large to stay in their packs after a removal."""
     return marker.encode().ljust(256 << 10, b".")
 
 

@@ -40,11 +40,15 @@ extension LocalChunkDisk {
     return space.availableBytes < minFreeBytes + max(space.totalBytes / 20, UInt64(Pack.bytesGoal))
   }
 
-  /// Frees the space of removed chunks at once if the disk is nearly full, since a writer may be waiting for
-  /// it. This call blocks.
+  /// Frees the space of large chunks at once, so that their content is gone as it would be with files of their own. On a disk that is
+  /// nearly full, it also frees the space of small chunks, since a writer may be waiting. This call blocks.
   func reclaimAtOnce(_ removed: [Pack: [PackEntry]], _ progress: DiskQueue.Progress) {
     do throws(FileError) {
-      guard !removed.isEmpty, isInPlace, try isShortOfSpace() else { return }
+      guard !removed.isEmpty, isInPlace else { return }
+      guard try isShortOfSpace() else {
+        let large = removed.mapValues { $0.filter { $0.chunkBytes > Pack.smallChunkBytesMaximum } }
+        return try packs.punchHoles(for: large.filter { !$0.value.isEmpty })
+      }
       try packs.punchHoles(for: removed)
       for _ in 0..<Self.busyStepsMaximum where packs.needsMaintenance {
         try packs.maintain(isShortOfSpace: true, progress.record)
