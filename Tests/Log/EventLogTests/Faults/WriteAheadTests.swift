@@ -403,7 +403,9 @@ import Testing
       try await node.lead(epoch: 1)
       node.log.noteLeadership(version: 5)
       node.log.setStanding(.confirmed, asOf: node.log.doubts)
-      for text in ["a", "b"] { try await round(text, in: node.log) }
+      // The writer may still be serving a partition for the new epoch. The rest of that round is then too small for the write-ahead log.
+      while try paths(on: node.files).isEmpty { try await round("a", in: node.log) }
+      try await round("b", in: node.log)
       let replica = node.log.replica?.replica
       try await node.crash(isKilled ? .everything : .nothing) {
         try node.files.flipBit(in: #require(try paths(on: node.files).first), at: 100)
