@@ -14,7 +14,7 @@ public import Core
 public struct JSONReader: ~Escapable {
   // Reads stay within `base ..< base + limit`: every load is behind a comparison with `limit`, and the
   // lifetime annotations keep the reader inside the borrow that `base` came from.
-  let base: UnsafeRawPointer
+  @usableFromInline let base: UnsafeRawPointer
   let limit: Int
   public let limits: JSONLimits
   public internal(set) var offset = 0
@@ -27,10 +27,10 @@ public struct JSONReader: ~Escapable {
   private var keys: JSONDuplicateKeyDetector?
 
   // The last string, key or number: in the document, or with its escapes decoded in `scratch`.
-  var textOffset = 0
+  @usableFromInline var textOffset = 0
   @usableFromInline var textCount = 0
-  var textIsDecoded = false
-  var scratch = ByteBuffer()
+  @usableFromInline var textIsDecoded = false
+  @usableFromInline var scratch = ByteBuffer()
 
   @_lifetime(copy bytes)
   public init(
@@ -51,6 +51,7 @@ public struct JSONReader: ~Escapable {
   public var depth: Int { nesting.depth }
 
   /// The kind of the next value, which is not consumed.
+  @inline(__always)
   @_lifetime(self: copy self)
   public mutating func peek() throws(JSONError) -> JSONKind {
     precondition(isBeforeValue, "no JSON value is due here")
@@ -157,6 +158,7 @@ public struct JSONReader: ~Escapable {
   }
 
   /// Reads the comma before a member or element, or the container's end.
+  @inline(__always)
   @_lifetime(self: copy self)
   private mutating func nextMember(closing bracket: UInt8) throws(JSONError) -> Bool {
     let byte = try nextByte()
@@ -177,6 +179,7 @@ public struct JSONReader: ~Escapable {
   }
 
   /// Throws unless the next value is of this kind.
+  @inline(__always)
   @_lifetime(self: copy self)
   mutating func expect(_ kind: JSONKind) throws(JSONError) {
     let found = try peek()
@@ -382,6 +385,7 @@ extension JSONReader {
 
   /// Calls `body` with the UTF-8 of the last key, string or number read: valid, and with escapes decoded. The
   /// pointer is valid only inside the call.
+  @inlinable
   @inline(__always)
   public func withText<Result, Failure: Error>(
     _ body: (UnsafeRawBufferPointer) throws(Failure) -> Result
@@ -416,6 +420,7 @@ extension JSONReader {
   }
 
   /// Reads the string whose opening quote is next. When `keeping`, it becomes the current text.
+  @inline(__always)
   @_lifetime(self: copy self)
   mutating func scanString(keeping: Bool) throws(JSONError) {
     let start = offset &+ 1
@@ -426,13 +431,17 @@ extension JSONReader {
     if length > limits.stringBytesMaximum { throw failure(.stringTooLong, at: start &- 1) }
     textOffset = start
     textCount = textIsDecoded ? scratch.count : length
-    if limits.limitsMarks, length > CombiningMarks.runMaximum, CombiningMarks.exceedLimit(in: text) {
-      throw failure(.tooManyMarks, at: start &- 1)
-    }
+    if limits.limitsMarks, length > CombiningMarks.runMaximum { try checkMarks() }
     offset &+= 1
   }
 
+  @inline(never)
+  private func checkMarks() throws(JSONError) {
+    if CombiningMarks.exceedLimit(in: text) { throw failure(.tooManyMarks, at: textOffset &- 1) }
+  }
+
   /// Scans the remainder of a string that is not plain ASCII, up to its closing quote.
+  @inline(never)
   @_lifetime(self: copy self)
   private mutating func scanRemainder(of start: Int, keeping: Bool) throws(JSONError) {
     var copied = start  // start of what is not in `scratch` yet

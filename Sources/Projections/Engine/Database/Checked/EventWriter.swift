@@ -77,9 +77,11 @@ public final class EventWriter {
   public private(set) var failedEvent: Int?
   public private(set) var failedStatement: Int?
   /// The failed constraint in the database's own words, without values.
-  public private(set) var failureDetail: String?
+  public var failureDetail: String? { violation.map { DatabaseError.quoted($0.reason) } }
   /// The database's name for the failed constraint, which `SQLChecker.constraintNames` translates.
-  public private(set) var failedConstraint: (table: String, name: String)?
+  public var failedConstraint: (table: String, name: String)? {
+    violation.map { ($0.table, $0.name ?? Self.constraint(inSQLite: $0.reason)) }
+  }
 
   private let statements: [Statement]
   private let limits: WriteLimits
@@ -102,6 +104,8 @@ public final class EventWriter {
   private var rowFailure: DatabaseError?
   /// The row that the last query has returned.
   private var selected: [SQLValue]?
+  /// The constraint that the failed statement has violated. Only PostgreSQL tells its name apart from the message.
+  private var violation: (table: String, name: String?, reason: String)?
   private var rowsSinceSizeCheck = EventWriter.rowsPerSizeCheck
 
   /// - Parameter relations: the tables whose changes are collected.
@@ -227,7 +231,7 @@ public final class EventWriter {
     firstChange = changes.count
     failedEvent = nil
     failedStatement = nil
-    failureDetail = nil
+    violation = nil
     rowFailure = nil
   }
 
@@ -304,19 +308,14 @@ public final class EventWriter {
   }
 
   private func fail(_ error: DatabaseError, constraint: String? = nil) -> DatabaseError {
-    failedConstraint = nil
-    failureDetail = nil
+    violation = nil
     failedEvent = current.event
     failedStatement = current.statement
     if error.isOutOfSpace, sqlite?.isDiskFull == false {
       return .exceeded(.size(bytes: limits.sizeBytesMaximum))
     }
     guard case .constraint(_, let reason) = error else { return error }
-    failureDetail = DatabaseError.quoted(reason)
-    failedConstraint = (
-      statements[current.statement].checked.write?.table ?? "",
-      constraint ?? Self.constraint(inSQLite: reason)
-    )
+    violation = (statements[current.statement].checked.write?.table ?? "", constraint, reason)
     return .rejected(.constraint)
   }
 

@@ -498,7 +498,9 @@ extension DatabaseError {
 
   /// Returns a statement on one line, truncated.
   static func quoted(_ sql: String) -> String {
-    let line = sql.split(whereSeparator: \.isWhitespace).joined(separator: " ")
+    // Each rejected event of a replay comes here, and the properties of characters are slow to look up.
+    let words = sql.unicodeScalars.split { $0.isASCII ? $0 <= " " : $0.properties.isWhitespace }
+    let line = words.map { Substring($0) }.joined(separator: " ")
     guard line.utf8.count > Limit.quotedBytes else { return line }
     // The view yields no string if it ends inside a character.
     var kept = Limit.quotedBytes - "…".utf8.count
