@@ -24,7 +24,7 @@ from System.harness import PATIENCE, Node, Process, free_port, get, run
 from System.harness.postgres import Postgres
 
 HERE = pathlib.Path(__file__).absolute().parent
-PARTS = ["build", "replays", "delay", "reads", "streams", "live", "guard"]
+PARTS = ["build", "replays", "delay", "reads", "streams", "live", "guard", "replicated"]
 HOUR = 3600
 EVENTS_PER_TRANSACTION = 16_000
 SETTINGS = "pragma journal_mode = wal; pragma synchronous = normal; pragma cache_size = -32768; pragma wal_autocheckpoint = 4000;"
@@ -249,6 +249,9 @@ class Benchmark:
     def guard(self):
         self.restart()
         tables_guard.measure(self.node, self.port, self.options, report)
+
+    def replicated(self):
+        tables_guard.measure_replicated(self.node.folder, self.options, report)
 
     def streams(self):
         def resident_kib():
