@@ -19,8 +19,7 @@ def cut_power_of(nodes):
     cut_power([node.disk for node in nodes], nodes)
     for node in nodes:
         node.clear_memory()
-        # The disk is busy until etcd has ended.
-        wait("the disk", lambda node=node: node.disk.remount() or True, ignoring=AssertionError)
+        node.disk.remount()
 
 
 def middle(content):

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 from .process import run
-from .waiting import PATIENCE
+from .waiting import PATIENCE, wait
 
 FIBMAP, FIFREEZE, FITHAW, EXT4_IOC_SHUTDOWN = 1, 0xC0045877, 0xC0045878, 0x8004587D
 EXT4_GOING_FLAGS_NOLOGFLUSH = 2
@@ -55,7 +55,8 @@ class LoopDisk:
         """Leaves an empty directory, like a disk that is away. Only `lazily` may a process have a file open on the disk."""
         # This fails after a cut, when there is nothing left to write.
         run(["sync", "--file-system", self.path], code=None)
-        run(["umount", *["--lazy"] * lazily, self.path])
+        # The disk is busy while the children of a killed node end, or while another program looks at all mounts.
+        wait("the disk to be unused", lambda: run(["umount", *["--lazy"] * lazily, self.path]), ignoring=AssertionError)
         # A mount namespace of another test may keep the file system alive, and the next mount would share it with its cache.
         if run(["losetup", "--associated", self.image]).stdout:
             copy = self.image.with_suffix(".copy")
