@@ -55,7 +55,7 @@ class LoopDisk:
         """Leaves an empty directory, like a disk that is away. Only `lazily` may a process have a file open on the disk."""
         # This fails after a cut, when there is nothing left to write.
         run(["sync", "--file-system", self.path], code=None)
-        # The disk is busy while the children of a killed node end, or while another program looks at all mounts.
+        # The disk may stay busy for a moment after a node is killed, as while its etcd ends.
         wait("the disk to be unused", lambda: run(["umount", *["--lazy"] * lazily, self.path]), ignoring=AssertionError)
         # A mount namespace of another test may keep the file system alive, and the next mount would share it with its cache.
         if run(["losetup", "--associated", self.image]).stdout:
