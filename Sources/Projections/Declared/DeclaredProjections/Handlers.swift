@@ -158,7 +158,6 @@ final class HandlerDecoder {
   {
     guard let input = topics.firstIndex(of: partition.topic) else { throw .unknownTopic(partition.topic) }
     if output.partitions.last != partition { output.partitions.append(partition) }
-    let isTraced = Tracer.process.isStarted
     do throws(RecordError) {
       let payload = try batch.payload()
       var records = RecordIterator(batch.header, payload: payload.readable)
@@ -217,7 +216,7 @@ final class HandlerDecoder {
             output.decided[output.events.count] = header
           }
         }
-        if isTraced { output.traced.add(record, of: partition) }
+        output.traced.add(record, of: partition)
         let type = output.index(ofType: decoder.type ?? "")
         output.events.append(
           .init(

@@ -499,7 +499,7 @@ extension DatabaseError {
   /// Returns a statement on one line, truncated.
   static func quoted(_ sql: String) -> String {
     // Each rejected event of a replay comes here, and the properties of characters are slow to look up.
-    let words = sql.unicodeScalars.split { $0.isASCII ? $0 <= " " : $0.properties.isWhitespace }
+    let words = sql.unicodeScalars.split { !("!"..."~").contains($0) && $0.properties.isWhitespace }
     let line = words.map { Substring($0) }.joined(separator: " ")
     guard line.utf8.count > Limit.quotedBytes else { return line }
     // The view yields no string if it ends inside a character.
