@@ -280,8 +280,8 @@ final class PartitionWriter {
       metrics.batchBytes.observe(UInt64(header.totalBytes))
     }
     metrics.bytesIn.increment(by: UInt64(bytes.count))
-    let preallocates = isWorthwhile ? settings.preallocation != .none : settings.preallocation == .segment
-    if segment.bytes > settings.segmentBytes / Self.preallocationDivisor && preallocates {
+    if settings.preallocation == .segment && segment.bytes > settings.segmentBytes / Self.preallocationDivisor
+    {
       preallocator.prepare(bytes: settings.segmentBytes, in: directory)
     }
   }
@@ -337,6 +337,7 @@ final class PartitionWriter {
       }
       try syncAndCommit()
       try deleteRecordsOfCopy()
+      if writeAheadTime != nil { try segment.startWriteBack() }
     } catch {
       fail(error)
     }
@@ -638,10 +639,13 @@ extension PartitionWriter {
 
   /// The number of bytes to preallocate: the segment's present size up to a limit, plus the rest of the last
   /// block. Small topics stay small, and busy topics rarely change the file's metadata.
+  ///
+  /// The callers of this round wait until the zeros are synced too, so the limit decides the tail of the latency.
   func preallocationBytes(_ segment: SegmentWriter, adding bytes: Int) -> Int {
     if settings.preallocation == .none { return 0 }
     let end = segment.bytes + bytes
-    let blocks = (end + min(end, Self.preallocationMaximum)) / Self.blockBytes + 1
+    let limit = max(Self.preallocationStepBytes, Self.writesPerPreallocation * averageWriteBytes)
+    let blocks = (end + min(end, limit)) / Self.blockBytes + 1
     return max(0, min(blocks * Self.blockBytes, settings.segmentBytes) - end)
   }
 
@@ -651,5 +655,6 @@ extension PartitionWriter {
   /// larger writes costs more than the cheaper syncs save.
   private static let preallocatedWriteBytesMaximum = 256 << 10
   static let blockBytes = 4096
-  private static let preallocationMaximum = 8 << 20
+  private static let preallocationStepBytes = 256 << 10
+  private static let writesPerPreallocation = 16
 }

@@ -16,6 +16,8 @@ final class SegmentWriter {
   private(set) var preallocatedEnd: Int
   /// The number of bytes that are synced, in the segment or in the write-ahead log.
   private var durableBytes: Int
+  /// The end of the bytes whose write-back has been started.
+  private var writeBackEnd: Int
   let syncs = SegmentSyncs()
 
   /// The position of the last boundary that was added to `RecentWrites`.
@@ -39,6 +41,7 @@ final class SegmentWriter {
     self.index = index
     self.bytes = bytes
     durableBytes = bytes
+    writeBackEnd = bytes
     self.preallocatedEnd = preallocatedEnd
     self.file = file
   }
@@ -161,6 +164,17 @@ final class SegmentWriter {
   }
 
   func recordDurable() { durableBytes = bytes }
+
+  /// Starts to write whole steps of bytes to the disk that are durable only in the write-ahead log. A checkpoint would otherwise
+  /// sync many megabytes at once, and the syncs of rounds would wait behind them.
+  func startWriteBack() throws(FileError) {
+    let end = bytes - bytes % Self.writeBackStepBytes
+    guard end > writeBackEnd, let file else { return }
+    try file.startWriteBack(at: writeBackEnd, length: end - writeBackEnd)
+    writeBackEnd = end
+  }
+
+  private static let writeBackStepBytes = 256 << 10
 
   /// Preallocates `count` bytes after the batches, durably.
   func preallocate(_ count: Int) throws(FileError) {

@@ -76,6 +76,17 @@ import Testing
     #expect(try paths(on: files) == [])
   }
 
+  @Test func `rounds start the write-back that a checkpoint would wait for`() async throws {
+    let files = try await disk(partitions: 3, TopicSettings())
+    try await withLog(open(files)) { log throws in
+      for expected in [0, 0, 3, 0] {
+        let before = files.faults.calls
+        try await round(String(repeating: ".", count: 100_000), in: log)
+        #expect(files.faults.record.count { $0.number > before && $0.operation == .writeBack } == expected)
+      }
+    }
+  }
+
   @Test func `large batches are written once`() async throws {
     let files = try await disk(partitions: 3, TopicSettings())
     try await withLog(open(files)) { log throws in

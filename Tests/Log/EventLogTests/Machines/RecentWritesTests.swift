@@ -59,4 +59,22 @@ import Testing
       #expect(try unusedBytes() == 0)
     }
   }
+
+  /// A sync of megabytes of zeros would delay the appends of its round, and those of other partitions on the disk.
+  @Test func smallWritesPreallocateInSmallSteps() async throws {
+    let files = SimulatedFileSystem()
+    try await LogFixture(files).withLog { log in
+      var settings = TopicSettings()
+      settings.segmentBytes = 4 << 20
+      let partition = try await log.createTopic(TopicName("t"), settings).partitions[0]
+      var sizes = [0]
+      for _ in 0..<200 {
+        try await partition.append(Record(String(repeating: "x", count: 10_000)))
+        let size = try files.status(of: partition.table.directory.log(0)).bytes
+        if size != sizes.last { sizes.append(size) }
+      }
+      #expect(sizes.count < 16)
+      #expect(zip(sizes, sizes.dropFirst()).allSatisfy { $1 - $0 < 280 << 10 })
+    }
+  }
 }
