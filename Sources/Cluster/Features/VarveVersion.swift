@@ -1,7 +1,7 @@
 /// The version of the command and of the node. CHANGELOG.md describes the release.
 package enum VarveVersion {
   /// The semantic version: major, minor and patch.
-  package static let text = "0.1.0"
+  package static let text = "0.2.0"
 
   /// The version as people see it. A quick build is labeled as such, so that nobody measures or deploys it
   /// unawares.

@@ -21,13 +21,16 @@ def test_this_release_has_a_fixture():
 def test_data_directories_of_releases_open(folder, release, kind):
     unpack(release, folder, kind)
     node = node_in(folder / kind)
-    check(start(node))
+    check(start(node), release)
     node.clear_memory()
 
 
-@pytest.mark.parametrize("release", VERSIONS)
-def test_backups_of_releases_restore(folder, release):
-    unpack(release, folder, "backup", "node/varve.yaml", "node/projections.d")
+# A command has made `backup`. The node has shipped its changes to `shipped`, which release 0.1.0 could not do.
+@pytest.mark.parametrize(
+    "release, backup", [(release, "backup") for release in VERSIONS] + [(release, "shipped") for release in VERSIONS[1:]]
+)
+def test_backups_of_releases_restore(folder, release, backup):
+    unpack(release, folder, backup, "node/varve.yaml", "node/projections.d")
     node = node_in(folder / "node")
-    node.run("recover", "--yes", folder / "backup", *node.arguments())
-    check(start(node))
+    node.run("recover", "--yes", folder / backup, *node.arguments())
+    check(start(node), release)
