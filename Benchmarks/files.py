@@ -643,7 +643,11 @@ class Bench:
             for name in RATIOS:
                 figures = self.medians.get(name, {})
                 if ours in figures and (peers := [peer for peer in figures if peer not in OURS]):
-                    record(f"files {ours} {name}", figures[ours], {peer: figures[peer] for peer in peers})
+                    record(
+                        f"files {ours} {name}", figures[ours], {peer: figures[peer] for peer in peers if peer != "moosefs-sync"}
+                    )
+                    if "moosefs-sync" in peers:
+                        record(f"files {ours} {name} synced", figures[ours], {"moosefs": figures["moosefs-sync"]})
                     print(f"{ours} {name}:", ", ".join(f"{figures[ours] / figures[peer]:.2f}x {peer}" for peer in peers))
 
 

@@ -1,7 +1,8 @@
 """The Kafka port in turns with the Apache Kafka in KAFKA_HOME, on one node and on three.
 
 `make bench-kafka` runs it. The load comes from Kafka's own tools: records of 1 kB, with acks=all. Kafka has its default settings,
-so it does not sync. Each system has a copy of each record on every node, and is warmed up first.
+so it does not sync, except in a further topic with one partition. Each system has a copy of each record on every node,
+and is warmed up first.
 """
 
 import argparse
@@ -80,9 +81,10 @@ def start_kafka(folder, count):
     return System("Kafka", brokers[0].address, [broker.wait_until_ready() for broker in brokers])
 
 
-def show(what, figures):
-    ratio = f": {figures[0] / figures[1]:.2f}x of Kafka's {figures[1]:.2f}" if len(figures) > 1 else ""
-    print(f"  {what:32} {figures[0]:7.2f}{ratio}", flush=True)
+def show(what, ours, *theirs):
+    labels = [": {:.2f}x of Kafka's {:.2f}", "; {:.2f}x of its {:.2f} with syncs"]
+    ratios = "".join(label.format(ours / figure, figure) for label, figure in zip(labels, theirs))
+    print(f"  {what:32} {ours:7.2f}{ratios}", flush=True)
 
 
 def measure(folder, count, options):
@@ -93,7 +95,7 @@ def measure(folder, count, options):
         time.sleep(SETTLING_SECONDS)
         before = varve.cpu_seconds()
         time.sleep(IDLE_SECONDS)
-        show("an idle node, % of a core", [(varve.cpu_seconds() - before) * 100 / IDLE_SECONDS / count])
+        show("an idle node, % of a core", (varve.cpu_seconds() - before) * 100 / IDLE_SECONDS / count)
     systems = [varve] if options.alone else [varve, start_kafka(folder / "kafka", count)]
     records = options.megabytes * 10**6 // RECORD_BYTES
     for system in systems:
@@ -104,19 +106,23 @@ def measure(folder, count, options):
     large = None
     if not options.short:
         large = statistics.median(varve.produce("warm", records, batch=256 << 10)[1] for _ in range(options.turns))
-        show("large batches, ms of CPU/MB", [large])
+        show("large batches, ms of CPU/MB", large)
     for partitions in options.partitions:
         topic = f"partitions-{partitions}"
         for system in systems:
             system.administer(AdminClient.create_topics, NewTopic(topic, partitions, count))
             system.produce(topic, records)
-        turns = [[system.turn(topic, records) for system in systems] for _ in range(options.turns)]
+        sides = [(system, topic) for system in systems]
+        if partitions == 1 and not options.alone:
+            systems[1].administer(AdminClient.create_topics, NewTopic("synced", 1, count, config={"flush.messages": "1"}))
+            sides.append((systems[1], "synced"))
+        turns = [[system.turn(name, records) for system, name in sides] for _ in range(options.turns)]
         print(f"nodes: {count}, partitions: {partitions}")
         for column, (name, title) in enumerate(COLUMNS.items()):
-            figures = [statistics.median(row[column] for row in rows) for rows in zip(*turns)]
-            show(title, figures)
-            if not options.alone:
-                record(f"kafka {name} {count}x{partitions}", figures[0], {"kafka": figures[1]})
+            ours, *theirs = (statistics.median(row[column] for row in rows) for rows in zip(*turns))
+            show(title, ours, *theirs)
+            for suffix, figure in zip(["", " synced"], theirs):
+                record(f"kafka {name} {count}x{partitions}{suffix}", ours, {"kafka": figure})
     return large
 
 

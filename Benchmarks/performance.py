@@ -23,10 +23,13 @@ RESULTS, PAGE, CHART = HERE / "performance.json", ROOT / "docs/operating/perform
 
 SETUP, FILE_SETUP = "run scripts/setup bench", "run scripts/setup file-peers"
 KAFKA_HOME = os.environ.get("KAFKA_HOME", "KAFKA_HOME")
+SQLITE_VERSION = [sys.executable, "-c", "import sqlite3; print(sqlite3.sqlite_version)"]
 # The name of each peer on the page, a command whose output has its version, and how to get the peer.
 PEERS = {
     "kafka": ("Apache Kafka", ["find", f"{KAFKA_HOME}/libs/", "-name", "kafka_*.jar", "-printf", "%f"], "set KAFKA_HOME"),
     "debezium": ("Debezium", ["find", ROOT / ".peers/java", "-name", "debezium-embedded-*", "-printf", "%f"], SETUP),
+    "c": ("SQLite from C", SQLITE_VERSION, SETUP),
+    "python": ("SQLite from Python", SQLITE_VERSION, SETUP),
     "postgres": ("PostgreSQL", ["pgbench", "--version"], SETUP),
     "datasette": ("Datasette", [sys.executable, "-m", "datasette", "--version"], SETUP),
     "weed-volume": ("SeaweedFS", [ROOT / ".venv/bin/weed", "version"], SETUP),
@@ -40,34 +43,77 @@ TOOLS = ["cc", "git", "java", "kcat", "nginx", "wrk", ROOT / ".peers/etcd/etcd",
 FILE_SIZES = "--tree=Sources/Platform --size=256 --calls=500 --turns=3"
 # Each command runs if one of its peers takes part.
 COMMANDS = [
-    (FILE_PEERS, "files.py untar write read poke --peers={peers},varve,cluster --dir={folder} " + FILE_SIZES),
+    (FILE_PEERS, "files.py untar write read poke --peers={peers},varve,cluster,write-behind --dir={folder} " + FILE_SIZES),
     (["debezium"], "canal.py {varve} --rows=3000000"),
+    (["c", "python"], "tables.py {varve} --only=build --events=1000000"),
     (["datasette"], "tables.py {varve} --only=reads --events=1000000"),
-    (["postgres"], "tables.py {varve} --only=guard --events=1000000"),
+    (["postgres"], "tables.py {varve} --only=guard --only=orders --only=notified --only=replicated --events=1000000"),
+    (["kafka"], "tables.py {varve} --only=gateways --events=1000"),
     (["weed-volume"], "volume.py {varve} write-1k-durable read-1k cutting --connections=16 --turns=3 --short"),
     (["kafka"], "kafka_apache.py --short --nodes 1 --partitions 1 1000 --megabytes=200"),
     (["kafka"], "kafka_apache.py --short --nodes 3 --partitions 1 --megabytes=100"),
 ]
 
-# The name under which a benchmark records each workload, with its title and unit.
-WORKLOADS = {
-    "kafka produce 1x1": ("Kafka: produce", "MB/s"),
-    "kafka consume 1x1": ("Kafka: consume", "MB/s"),
-    "kafka p99 1x1000": ("Kafka: p99 latency, 1,000 partitions", "ms"),
-    "kafka produce 3x1": ("Kafka: produce, three nodes", "MB/s"),
-    "capture": ("MySQL: capture a large transaction", "rows/s"),
-    "tables read": ("Tables: read a row by its key", "reads/s"),
-    "tables guard": ("Tables: guarded writes", "writes/s"),
-    "volume write-1k-durable": ("Volumes: write 1 KiB with fsync", "writes/s"),
-    "volume read-1k": ("Volumes: read 1 KiB", "reads/s"),
-    "volume cutting": ("Volumes: erasure-code a volume", "MiB/s"),
-    "files varve untar": ("Files: untar", "files/s"),
-    "files varve write": ("Files: large write", "MiB/s"),
-    "files cluster untar": ("Files: untar, three nodes", "files/s"),
-    "files cluster write": ("Files: large write, three nodes", "MiB/s"),
-    "files cluster read": ("Files: large read, three nodes", "MiB/s"),
-    "files cluster poke": ("Files: 4 KiB with fsync, three nodes", "writes/s"),
+# The sections of the page, with their remarks and workloads. A benchmark records a workload under its name here.
+USES = {
+    "Replay the log to rebuild state": (
+        "The C program has its values ready, and only runs the same SQL, so it shows the limit of SQLite. The Python program "
+        "consumes the same events. Debezium converts each row to JSON, while Varve stores batches of rows in a binary form.",
+        {
+            "tables replay c": ("Replay a million events", "events/s"),
+            "tables replay python": ("Replay a million events, against a consumer", "events/s"),
+            "capture": ("MySQL: capture a large transaction", "rows/s"),
+        },
+    ),
+    "Use projections from other services": (
+        "Varve syncs each Kafka write before acknowledging it. Apache Kafka does so only in the rows that say so, where its "
+        "topic has `flush.messages=1`. Kafka's Java clients take much of the CPU time.",
+        {
+            "tables read": ("Tables: read a row by its key", "reads/s"),
+            "tables notified": ("Tables: a write reaches 500 live queries", "ms"),
+            "tables guard": ("Tables: guarded writes", "writes/s"),
+            "tables orders": ("Tables: TPC-C's New-Order", "orders/s"),
+            "kafka produce 1x1": ("Kafka: produce", "MB/s"),
+            "kafka produce 1x1 synced": ("Kafka: produce, both sync", "MB/s"),
+            "kafka consume 1x1": ("Kafka: consume", "MB/s"),
+            "kafka p99 1x1000": ("Kafka: p99 latency, 1,000 partitions", "ms"),
+        },
+    ),
+    "Run gateways behind a load balancer": (
+        "On three nodes, guarded writes are compared with PostgreSQL and a synchronous standby. The gateways on Kafka write to "
+        "Apache Kafka and to PostgreSQL, while the peer is PostgreSQL alone. On one machine, further gateways cannot add to the "
+        "rate.",
+        {
+            "tables guard replicated": ("Tables: guarded writes, three nodes", "writes/s"),
+            "tables guard gateways": ("Tables: guarded writes, two gateways on Kafka", "writes/s"),
+            "kafka produce 3x1": ("Kafka: produce, three nodes", "MB/s"),
+            "kafka produce 3x1 synced": ("Kafka: produce, three nodes, both sync", "MB/s"),
+            "kafka p99 3x1": ("Kafka: p99 latency, three nodes", "ms"),
+            "kafka p99 3x1 synced": ("Kafka: p99 latency, three nodes, both sync", "ms"),
+        },
+    ),
+    "Store volumes and files": (
+        "Files are compared with the fastest of SeaweedFS, MooseFS and GlusterFS. Varve and GlusterFS store 4+2 chunks, MooseFS "
+        "stores three copies, and SeaweedFS stores one copy. Where both sync, MooseFS has `HDD_FSYNC_BEFORE_CLOSE`, and a sync "
+        "of the disk follows SeaweedFS's erasure coding. In the other rows of files and erasure coding, these two do not sync.",
+        {
+            "volume write-1k-durable": ("Volumes: write 1 KiB with fsync", "writes/s"),
+            "volume read-1k": ("Volumes: read 1 KiB", "reads/s"),
+            "volume cutting": ("Volumes: erasure-code a volume", "MiB/s"),
+            "volume cutting synced": ("Volumes: erasure-code a volume, both sync", "MiB/s"),
+            "files varve untar": ("Files: untar", "files/s"),
+            "files varve write": ("Files: large write", "MiB/s"),
+            "files cluster untar": ("Files: untar, three nodes", "files/s"),
+            "files cluster untar synced": ("Files: untar, three nodes, both sync", "files/s"),
+            "files write-behind untar": ("Files: untar, three nodes, with write_behind", "files/s"),
+            "files cluster write": ("Files: large write, three nodes", "MiB/s"),
+            "files cluster read": ("Files: large read, three nodes", "MiB/s"),
+            "files cluster poke": ("Files: 4 KiB with fsync, three nodes", "writes/s"),
+            "files cluster poke synced": ("Files: 4 KiB with fsync, three nodes, both sync", "writes/s"),
+        },
+    ),
 }
+WORKLOADS = {name: workload for _, workloads in USES.values() for name, workload in workloads.items()}
 
 TEMPLATE = """<!-- `make bench` generates this page. Edit Benchmarks/performance.py instead. -->
 
@@ -78,21 +124,10 @@ Varve loses are included.
 
 {results}
 
-## Interpret the figures
-
-All servers and their clients share one machine, even where a workload has three nodes. The ratios therefore say more than the
-absolute figures, and a ratio near 1 is a tie. The programs do not always do the same work:
-
-- Varve syncs each Kafka write before acknowledging it, and Apache Kafka does not. Kafka's Java clients take much of the CPU time.
-- Debezium converts each row to JSON, while Varve stores batches of rows in a binary form.
-- Files are compared with the fastest of SeaweedFS, MooseFS and GlusterFS. Varve and GlusterFS store 4+2 chunks, MooseFS stores
-  three copies, and SeaweedFS stores one copy. SeaweedFS and MooseFS do not sync.
-
-[Benchmarks](../internals/benchmarks.md) describes each workload.
-
 ## Repeat the run
 
-Run these commands as root in the source tree, on an idle machine. They take about 25 minutes after the build.
+[Benchmarks](../internals/benchmarks.md) describes each workload. Run these commands as root in the source tree, on an idle
+machine. They take about 40 minutes after the build.
 
 ```sh
 # On a machine with a release of Apache Kafka in /opt/kafka
@@ -151,6 +186,7 @@ def measure(without):
     with tempfile.NamedTemporaryFile("r") as figures:
         for peers, command in COMMANDS:
             if present := [peer for peer in peers if peer in versions]:
+                present += ["moosefs-sync"] if "moosefs" in present else []
                 words = [
                     word.format(varve=VARVE, peers=",".join(present), folder=tempfile.gettempdir()) for word in command.split()
                 ]
@@ -169,10 +205,11 @@ def measure(without):
 # Rendering
 
 
-def comparisons(results):
+def comparisons(results, workloads=WORKLOADS):
     """The title, unit, Varve's figure, best peer, its figure, and ratio of each workload. A ratio above 1 is a win."""
-    for name, row in results.get("workloads", {}).items():
-        title, unit = WORKLOADS[name]
+    for name, (title, unit) in workloads.items():
+        if not (row := results.get("workloads", {}).get(name)):
+            continue
         is_time = unit == "ms"
         peer = (min if is_time else max)(row["peers"], key=row["peers"].get)
         ours, theirs = row["varve"], row["peers"][peer]
@@ -193,20 +230,22 @@ def render_page(results):
     absent += [f'"{title}"' for name, (title, _) in WORKLOADS.items() if name not in results["workloads"]]
     if absent:
         facts += f" **Not measured:** {', '.join(absent)}."
-    table = ["| Workload | Unit | Varve | Best peer | Peer's figure | Ratio |", "| --- | --- | ---: | --- | ---: | ---: |"]
-    for title, unit, ours, peer, theirs, ratio in comparisons(results):
-        table.append(f"| {title} | {unit} | {rounded(ours)} | {peer} | {rounded(theirs)} | {rounded(ratio, 2)} |")
     parts = [
         textwrap.fill(facts, 130, break_on_hyphens=False),
-        "![The ratios of the table below, on a logarithmic scale](../images/performance.svg)",
-        "A ratio above 1 means that Varve is faster.",
-        "\n".join(table),
+        "![The ratios of the tables below, on a logarithmic scale](../images/performance.svg)",
+        "A ratio above 1 means that Varve is faster. All servers and their clients share one machine, even where a workload has\n"
+        "three nodes. The ratios therefore say more than the absolute figures, and a ratio near 1 is a tie.",
     ]
+    for use, (remarks, workloads) in USES.items():
+        table = ["| Workload | Unit | Varve | Best peer | Peer's figure | Ratio |", "| --- | --- | ---: | --- | ---: | ---: |"]
+        for title, unit, ours, peer, theirs, ratio in comparisons(results, workloads):
+            table.append(f"| {title} | {unit} | {rounded(ours)} | {peer} | {rounded(theirs)} | {rounded(ratio, 2)} |")
+        parts += [f"## {use}", "\n".join(table), textwrap.fill(remarks, 130, break_on_hyphens=False)]
     return TEMPLATE.format(results="\n\n".join(parts))
 
 
 def render_chart(results):
-    rows, top, step, left, right = list(comparisons(results)), 44, 24, 290, 570
+    rows, top, step, left, right = list(comparisons(results)), 44, 24, 350, 620
     bottom = top + step * len(rows)
     powers = [math.log10(row[-1]) for row in rows]
     # The margins leave space for the labels of the bars.
@@ -227,9 +266,9 @@ def render_chart(results):
         y, end, color = top + step * number, position(power), "#2b6cb0" if ratio >= 1 else "#dd6b20"
         shapes.append(f'<rect x="{min(middle, end)}" y="{y}" width="{max(1, abs(end - middle))}" height="16" fill="{color}"/>')
         shapes += [text(12, y + 13, title), text(max(middle, end) + 6, y + 13, f"{rounded(ratio, 2)}× {peer}")]
-    size = f'width="720" height="{bottom + 32}"'
+    size = f'width="800" height="{bottom + 32}"'
     head = (
-        f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 720 {bottom + 32}" font-family="sans-serif" font-size="13">'
+        f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 800 {bottom + 32}" font-family="sans-serif" font-size="13">'
     )
     return "\n".join(
         [head, f'<rect {size} fill="white"/>', *(shapes if rows else [text(12, 42, "No run is recorded yet.")]), "</svg>\n"]

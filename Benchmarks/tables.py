@@ -24,7 +24,7 @@ from System.harness import PATIENCE, Node, Process, free_port, get, run
 from System.harness.postgres import Postgres
 
 HERE = pathlib.Path(__file__).absolute().parent
-PARTS = ["build", "replays", "delay", "reads", "streams", "live", "guard", "replicated"]
+PARTS = ["build", "replays", "delay", "reads", "streams", "live", "notified", "guard", "orders", "replicated", "gateways"]
 HOUR = 3600
 EVENTS_PER_TRANSACTION = 16_000
 SETTINGS = "pragma journal_mode = wal; pragma synchronous = normal; pragma cache_size = -32768; pragma wal_autocheckpoint = 4000;"
@@ -38,6 +38,14 @@ HANDLER = "-- @on * (id text, customer.name text as customer, total numeric(18,2
 UPSERT = """insert into orders (id, customer, cents, status, version) values (:id, :customer, :cents, :status, :version)
 on conflict (id) do update set cents = excluded.cents, status = excluded.status, version = excluded.version;"""
 ROW = "/projections/orders/tables/orders/o-%08d"
+LISTENERS = 500
+VOTES = "create table score (id text primary key, votes integer not null);"
+VOTE = "insert into score values (:_key, 1) on conflict (id) do update set votes = score.votes + 1;"
+SCORE = f"-- @from score guarded\n{VOTES}\n-- @on *\n{VOTE}\n-- @query one (id text)\nselect id, votes from score where id = :id;"
+SCORE_PEER = f"""{VOTES}
+create function announce() returns trigger language plpgsql
+as 'begin perform pg_notify(new.id, to_json(new)::text); return null; end';
+create trigger announce after insert or update on score for each row execute function announce()"""
 
 
 def event(number, keys):
@@ -84,10 +92,7 @@ class Benchmark:
             node.settings[f"listeners.{limit}"] = 3 * options.streams + 1000
         node.start().run("log", "topic", "create", "orders")
         self.produce("orders", range(self.events))
-        began = time.monotonic()
         self.declare("orders")
-        get(self.port, f"{ROW % 0}?_after=orders-0@{self.events}&_wait=30s")
-        self.rate = self.events / (time.monotonic() - began)
 
     def produce(self, topic, numbers):
         producer = Producer(self.kafka | {"linger.ms": 50, "enable.idempotence": True})
@@ -106,12 +111,28 @@ class Benchmark:
         self.node.start(prefix).wait_until("the tables", lambda: get(self.port, ROW % 0), ignoring=OSError)
 
     def build(self):
-        report(f"build from {self.events:,} events", f"{self.rate:,.0f}/s")
-        for name, peer in [("C with the values ready", self.build_in_c), ("a Python consumer", self.build_in_python)]:
-            path = self.node.folder / f"{peer.__name__}.sqlite"
-            rate = self.events / peer(path)
-            assert all(ours == theirs for ours, theirs in itertools.zip_longest(rows(self.link), rows(path))), "the rows differ"
-            report(f"  {name}", f"{rate:,.0f}/s", f"Varve: {self.rate / rate:.2f}x")
+        def replay():
+            began = time.monotonic()
+            self.node.run("replay", "--projection=orders", seconds=HOUR)
+            return self.events / (time.monotonic() - began)
+
+        def rate_of(peer):
+            with tempfile.TemporaryDirectory(dir=self.node.folder) as folder:
+                path = f"{folder}/peer.sqlite"
+                rate = self.events / peer(path)
+                assert all(ours == theirs for ours, theirs in itertools.zip_longest(rows(self.link), rows(path))), (
+                    "the rows differ"
+                )
+            return rate
+
+        rate, in_c = map(statistics.median, zip(*[(replay(), rate_of(self.build_in_c)) for _ in range(5)]))
+        report(f"replay of {self.events:,} events", f"{rate:,.0f}/s")
+        for peer, name, theirs in [
+            ("c", "C with the values ready", in_c),
+            ("python", "a Python consumer", rate_of(self.build_in_python)),
+        ]:
+            record(f"tables replay {peer}", rate, {peer: theirs})
+            report(f"  {name}", f"{theirs:,.0f}/s", f"Varve: {rate / theirs:.2f}x")
 
     def build_in_c(self, path):
         program = self.node.folder / "peer"
@@ -246,12 +267,65 @@ class Benchmark:
                 report(f"a change to {len(streams):,} streams of a {kind}", f"{statistics.median(delays):.0f} ms", "goal: 250 ms")
         assert producer.flush(PATIENCE) == 0
 
+    def notified(self):
+        """The time from a write until all clients have the new row. PostgreSQL's trigger sends the row to its listeners."""
+
+        def connect(port, request, last_words):
+            stream = stack.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE))
+            stream.sendall(request)
+            read_until(stream, last_words)
+            return stream
+
+        def postgres_message(kind, body):
+            return kind + (4 + len(body)).to_bytes(4) + body
+
+        def delay(writer, request, last_words, streams, number):
+            # A live query runs at most ten times a second.
+            time.sleep(0.15)
+            began = time.monotonic()
+            writer.sendall(request)
+            for stream in streams:
+                read_until(stream, b'"votes":%d}' % number)
+            read_until(writer, last_words)
+            return (time.monotonic() - began) * 1000
+
+        (self.node.folder / "score.sql").write_text(SCORE)
+        self.node.run("projections", "apply", "score.sql")
+        vote = b'{"key":"a","value":{}}'
+        post = b"POST /projections/score/events HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
+        post += b"Content-Length: %d\r\n\r\n%s" % (len(vote), vote)
+        follow = b"GET /projections/score/changes?query=one&id=a HTTP/1.1\r\nHost: localhost\r\n\r\n"
+        startup = postgres_message(b"", b"\0\3\0\0user\0varve\0database\0postgres\0\0")
+        listen, update = (postgres_message(b"Q", text.encode() + b"\0") for text in ("listen a", VOTE.replace(":_key", "'a'")))
+        self.node.folder.chmod(0o755)
+        with contextlib.ExitStack() as stack:
+            server = stack.enter_context(Postgres(self.node.folder / "notifier", settings={"max_connections": 2 * LISTENERS}))
+            server.query(SCORE_PEER)
+            ours = [connect(self.port, follow, b'"position"') for _ in range(LISTENERS)]
+            theirs = [connect(server.port, startup + listen, b"LISTEN") for _ in range(LISTENERS)]
+            sides = [
+                (connect(self.port, post, b"repeated"), post, b"repeated", ours),
+                (connect(server.port, startup + update, b"INSERT"), update, b"INSERT", theirs),
+            ]
+            time_here, time_there = map(
+                statistics.median, zip(*[[delay(*side, number) for side in sides] for number in range(2, 33)])
+            )
+        record("tables notified", time_here, {"postgres": time_there})
+        report(f"a write reaches {LISTENERS} live queries", f"{time_here:.1f} ms")
+        report("  PostgreSQL with LISTEN", f"{time_there:.1f} ms", f"Varve: {time_there / time_here:.2f}x")
+
     def guard(self):
         self.restart()
         tables_guard.measure(self.node, self.port, self.options, report)
 
+    def orders(self):
+        tables_guard.measure_orders(self.node, self.port, self.options, report)
+
     def replicated(self):
         tables_guard.measure_replicated(self.node.folder, self.options, report)
+
+    def gateways(self):
+        tables_guard.measure_gateways(self.node.folder, self.options, report)
 
     def streams(self):
         def resident_kib():

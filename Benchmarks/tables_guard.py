@@ -1,16 +1,21 @@
-"""The part of tables.py that measures a guarded topic: its writes beside pgbench, on one node and on three, and the history of
-one key."""
+"""The part of tables.py that measures a guarded topic: its writes beside pgbench, on one node, on three and on gateways, TPC-C's
+New-Order, and the history of one key."""
 
+import concurrent.futures
 import http.client
+import itertools
 import json
+import os
 import re
 import shutil
 import statistics
-from pathlib import Path
 
 from figures import record
+from System.cluster.gateways import Gateways
 from System.harness import Cluster, free_port, get, run, wait
 from System.harness.postgres import Postgres
+from System.kafka.broker import KAFKA_HOME, ApacheKafka
+from System.tables.tpcc import TPCC, event
 
 ACCOUNTS, CLIENTS = 100_000, 64
 PATH = "/projections/bank/events"
@@ -35,36 +40,100 @@ end
 """
 
 
-def declare(node):
-    for name, text in {"bank.sql": BANK, "requests.lua": REQUESTS}.items():
-        (node.folder / name).write_text(text)
-    node.run("projections", "apply", "bank.sql")
+# TPC-C's sizes, with four warehouses.
+WAREHOUSES, DISTRICTS, CUSTOMERS, ITEMS = 4, 10, 3000, 100_000
+# The function has the statements of the handlers in tpcc.sql. Sorted items keep its transactions from deadlocks.
+ORDERS_PEER = f"""{"".join(re.findall(r"^create .*?;", TPCC, re.DOTALL | re.MULTILINE))}
+insert into warehouse select w, 'W', 0.1, 0 from generate_series(1, {WAREHOUSES}) w;
+insert into district select w_id, d, 'D', 0.05, 0, 1 from warehouse, generate_series(1, {DISTRICTS}) d;
+insert into customer select w_id, d_id, c, 'F', 'L', 'GC', 0.2, 0, 0, 0, '' from district, generate_series(1, {CUSTOMERS}) c;
+insert into item select i, 'I', 9.99 from generate_series(1, {ITEMS}) i;
+insert into stock select w_id, i_id, 50, 0, 0, 0 from warehouse, item;
+create function new_order(w integer, d integer, c integer, lines integer) returns numeric language plpgsql as $$
+declare o integer; i integer; n integer := 0; count integer; cost numeric; total numeric := 0;
+begin
+  update district set d_next_o_id = d_next_o_id + 1 where w_id = w and d_id = d returning d_next_o_id - 1 into strict o;
+  insert into orders values (w, d, o, c, now(), null, lines, true);
+  insert into new_order values (w, d, o);
+  for i, count in select 1 + floor(random() * {ITEMS}), 1 + floor(random() * 10) from generate_series(1, lines) order by 1 loop
+    select count * i_price into strict cost from item where i_id = i;
+    n := n + 1;
+    total := total + cost;
+    insert into order_line values (w, d, o, n, i, w, count, cost);
+    update stock set s_quantity = s_quantity - count + case when s_quantity >= count + 10 then 0 else 91 end,
+      s_ytd = s_ytd + count, s_order_cnt = s_order_cnt + 1 where w_id = w and i_id = i;
+  end loop;
+  select round(total * (1 - c_discount) * (1 + w_tax + d_tax), 2) into strict total
+  from customer join district using (w_id, d_id) join warehouse using (w_id) where w_id = w and d_id = d and c_id = c;
+  return total;
+end $$; analyze"""
+ORDER_TRANSACTION = f"""\\set w random(1, {WAREHOUSES})
+\\set d random(1, {DISTRICTS})
+\\set c random(1, {CUSTOMERS})
+\\set lines random(5, 15)
+select new_order(:w, :d, :c, :lines);
+"""
+ORDER_REQUESTS = f"""function request()
+  local w, d, c, lines = math.random({WAREHOUSES}), math.random({DISTRICTS}), math.random({CUSTOMERS}), {{}}
+  for line = 1, math.random(5, 15) do
+    lines[line] = string.format('{{"i":%d,"supply":%d,"quantity":%d}}', math.random({ITEMS}), w, math.random(10))
+  end
+  local body = '{{"key":"%d/%d/%d","value":{{"type":"NewOrder","w":%d,"d":%d,"c":%d,"lines":[%s]}}}}'
+  body = body:format(w, d, c, w, d, c, table.concat(lines, ","))
+  return wrk.format("POST", nil, {{["Content-Type"] = "application/json"}}, body)
+end
+"""
 
 
-def write_in_turns(node, port, server, options):
-    """The median rates of the node and of the PostgreSQL server."""
-    server.query(PEER)
-    ours, theirs = [], []
-    for _ in range(3):
-        command = ["wrk", "-t1", f"-c{CLIENTS}", f"-d{options.seconds}s", "--timeout=60s", "-s", node.folder / "requests.lua"]
-        output = run([*command, f"http://127.0.0.1:{port}{PATH}"]).stdout
+def declare(node, name="bank", text=BANK):
+    (node.folder / f"{name}.sql").write_text(text)
+    node.run("projections", "apply", f"{name}.sql")
+
+
+def append(port, path, events):
+    client, events = http.client.HTTPConnection("127.0.0.1", port), iter(events)
+    while part := list(itertools.islice(events, 1000)):
+        client.request("POST", path, json.dumps(part), {"Content-Type": "application/json"})
+        assert "versions" in json.load(client.getresponse())
+    client.close()
+
+
+def write_in_turns(urls, server, options, schema=PEER, transaction=TRANSACTION, requests=REQUESTS, clients=CLIENTS):
+    """The median rates of Varve, whose clients are divided among the URLs, and of the PostgreSQL server."""
+
+    def load(url):
+        command = ["wrk", "-t1", f"-c{clients // len(urls)}", f"-d{options.seconds}s", "--timeout=60s", "-s", script, url]
+        output = run(command).stdout
         assert not re.search("Non-2xx|Socket errors", output), output
-        ours.append(float(re.search(r"Requests/sec:\s+(\S+)", output)[1]))
+        return float(re.search(r"Requests/sec:\s+(\S+)", output)[1])
+
+    server.query(schema)
+    script, ours, theirs = server.folder / "requests.lua", [], []
+    # Without a seed, each turn and each wrk would send the same keys.
+    script.write_text(f'math.randomseed(tonumber(io.open("/proc/self/stat"):read("*n")))\n{requests}')
+    for _ in range(3):
+        os.sync()
+        with concurrent.futures.ThreadPoolExecutor(len(urls)) as pool:
+            ours.append(sum(pool.map(load, urls)))
+        os.sync()
         output = server.run(
-            "pgbench", "-n", "-Mprepared", f"-c{CLIENTS}", f"-T{options.seconds}", "-f-", input=TRANSACTION
+            "pgbench", "-n", "-Mprepared", f"-c{clients}", f"-T{options.seconds}", "-f-", input=transaction
         ).stdout
         theirs.append(float(re.search(r"tps = (\S+)", output)[1]))
     return statistics.median(ours), statistics.median(theirs)
 
 
+def compare(report, name, title, peer_title, rates):
+    rate, peer = rates
+    record(name, rate, {"postgres": peer})
+    report(title, f"{rate:,.0f}/s")
+    report(f"  {peer_title}", f"{peer:,.0f}/s", f"Varve: {rate / peer:.2f}x")
+
+
 def measure(node, port, options, report):
     declare(node)
     count = min(options.events, 10 * ACCOUNTS)
-    client = http.client.HTTPConnection("127.0.0.1", port)
-    for first in range(0, count, 1000):
-        events = [{"key": str(number % (count // 10)), "value": {"cents": 1}} for number in range(first, first + 1000)]
-        client.request("POST", PATH, json.dumps(events), {"Content-Type": "application/json"})
-        assert "versions" in json.load(client.getresponse())
+    append(port, PATH, ({"key": str(number % (count // 10)), "value": {"cents": 1}} for number in range(count)))
     node.settle()
     before = node.cpu_nanoseconds("")
     for key in range(0, count // 10, count // 2000):
@@ -73,13 +142,30 @@ def measure(node, port, options, report):
 
     node.folder.chmod(0o755)
     with Postgres(node.folder / "postgres", initdb=[]) as server:
-        rate, peer = write_in_turns(node, port, server, options)
-    record("tables guard", rate, {"postgres": peer})
-    report(f"guarded writes from {CLIENTS} clients", f"{rate:,.0f}/s")
-    report("  PostgreSQL from pgbench", f"{peer:,.0f}/s", f"Varve: {rate / peer:.2f}x")
+        rates = write_in_turns([url_of(node)], server, options)
+    compare(report, "tables guard", f"guarded writes from {CLIENTS} clients", "PostgreSQL from pgbench", rates)
+
+
+def measure_orders(node, port, options, report):
+    def rows():
+        districts = list(itertools.product(range(1, WAREHOUSES + 1), range(1, DISTRICTS + 1)))
+        yield from (event(f"w{w}", "Warehouse", w=w, name="W", tax=0.1) for w in range(1, WAREHOUSES + 1))
+        yield from (event(f"d{w}/{d}", "District", w=w, d=d, name="D", tax=0.05) for w, d in districts)
+        yield from (event(f"i{i}", "Item", i=i, name="I", price=9.99) for i in range(1, ITEMS + 1))
+        for (w, d), c in itertools.product(districts, range(1, CUSTOMERS + 1)):
+            yield event(f"{w}/{d}/{c}", "Customer", w=w, d=d, c=c, first="F", last="L", credit="GC", discount=0.2)
+
+    declare(node, "tpcc", TPCC)
+    append(port, "/projections/tpcc/events", rows())
+    node.folder.chmod(0o755)
+    with Postgres(node.folder / "tpcc", initdb=[]) as server:
+        urls = [f"http://127.0.0.1:{port}/projections/tpcc/events"]
+        rates = write_in_turns(urls, server, options, ORDERS_PEER, ORDER_TRANSACTION, ORDER_REQUESTS, clients=16)
+    compare(report, "tables orders", "TPC-C's New-Order from 16 clients", "PostgreSQL with a function", rates)
 
 
 def new_standby(primary, folder):
+    """The constructor makes a data directory, and pg_basebackup needs an empty one."""
     standby = Postgres(folder)
     for path in standby.data.iterdir():
         shutil.rmtree(path) if path.is_dir() else path.unlink()
@@ -87,12 +173,15 @@ def new_standby(primary, folder):
     return standby
 
 
+def url_of(node):
+    return f"http://{node.settings['projections.http.listen']}{PATH}"
+
+
 def measure_replicated(folder, options, report):
     """Both systems respond when two machines have synced a write. Varve keeps a third copy too."""
 
     def settings(node):
-        node.program, node.port = Path(options.varve).absolute(), free_port()
-        return {"access.anonymous": "manage", "projections.http.listen": f"127.0.0.1:{node.port}"}
+        return {"access.anonymous": "manage", "projections.http.listen": f"127.0.0.1:{free_port()}"}
 
     folder.chmod(0o755)
     with Cluster(folder / "cluster", 3, settings) as cluster, Postgres(folder / "primary", initdb=[]) as primary:
@@ -102,7 +191,22 @@ def measure_replicated(folder, options, report):
             primary.query("alter system set synchronous_standby_names = '*'")
             primary.query("select pg_reload_conf()")
             wait("the standby", lambda: primary.query("select sync_state from pg_stat_replication") == "sync")
-            rate, peer = write_in_turns(leader, leader.port, primary, options)
-    record("tables guard replicated", rate, {"postgres": peer})
-    report("guarded writes on three nodes", f"{rate:,.0f}/s")
-    report("  PostgreSQL with a synchronous standby", f"{peer:,.0f}/s", f"Varve: {rate / peer:.2f}x")
+            rates = write_in_turns([url_of(leader)], primary, options)
+    compare(report, "tables guard replicated", "guarded writes on three nodes", "PostgreSQL with a synchronous standby", rates)
+
+
+def measure_gateways(folder, options, report):
+    """Each gateway owns half of the partitions, so it passes half of its requests on. The broker syncs, as PostgreSQL does."""
+    if not KAFKA_HOME:
+        return report("guarded writes on two gateways", "not measured", "set KAFKA_HOME")
+    folder.chmod(0o755)
+    with (
+        ApacheKafka(folder / "kafka", syncs=True).start() as broker,
+        Postgres(folder / "shared", initdb=[], settings={"max_connections": 200}) as server,
+        Gateways(folder / "gateways", [broker.address], server) as cluster,
+    ):
+        cluster.add(2, {"access.anonymous": "manage"})
+        declare(cluster.leader(), text=BANK.replace("guarded\n", "guarded\n-- @partitions 8 by id\n"))
+        cluster.wait_until_even("bank")
+        rates = write_in_turns([url_of(node) for node in cluster.nodes], server, options)
+    compare(report, "tables guard gateways", "guarded writes on two gateways", "PostgreSQL alone", rates)

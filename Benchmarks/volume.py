@@ -502,14 +502,16 @@ def measure_cutting(options, scratch):
         call(side.server, method, side.volume)
         return time.monotonic() - began
 
-    cuts, work, calm, busy, rebuilds = ({name: [] for name in ("varve", "weed")} for _ in range(5))
+    cuts, synced, work, calm, busy, rebuilds = ({name: [] for name in ("varve", "weed")} for _ in range(6))
     for _ in range(options.turns):
         for _, large, _ in sides:
             # What others have written is not to be waited for here.
             os.sync()
-            before = large.server.cpu_nanoseconds()
+            before, began = large.server.cpu_nanoseconds(), time.monotonic()
             cuts[large.server.name].append(seconds_of("VolumeEcShardsGenerate", large))
             work[large.server.name].append((large.server.cpu_nanoseconds() - before) / 1e9)
+            os.sync()
+            synced[large.server.name].append(time.monotonic() - began)
     for _ in range(options.turns):
         for small, large, first in sides:
             name = large.server.name
@@ -536,6 +538,9 @@ def measure_cutting(options, scratch):
     record("volume cutting", count / ours, {"weed-volume": count / theirs})
     # SeaweedFS leaves the shards to the kernel; we wait until they are on the disk.
     print(f"cutting            {ours:.2f} s, with shards synced, vs {theirs:.2f} s without, for {count} MiB")
+    ours, theirs = both(synced)
+    record("volume cutting synced", count / ours, {"weed-volume": count / theirs})
+    print(f"                   {ours:.2f} s vs {theirs:.2f} s until the disk is synced")
     ours, theirs = both(work)
     print(f"                   {ours:.2f} s vs {theirs:.2f} s of CPU: {ours / theirs:.2f}x")
     ours, theirs = both(rebuilds)

@@ -76,7 +76,7 @@ class ApacheKafka(Clients):
 
     JAVA = ("java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{KAFKA_HOME}/libs/*")
 
-    def __init__(self, folder, controllers=None, number=1):
+    def __init__(self, folder, controllers=None, number=1, syncs=False):
         self.address, self.number = f"127.0.0.1:{free_port()}", number
         controllers = controllers or [f"127.0.0.1:{free_port()}"]
         voters = ",".join(f"{voter}@{address}" for voter, address in enumerate(controllers, 1))
@@ -85,6 +85,7 @@ class ApacheKafka(Clients):
         settings |= {"listeners": f"PLAINTEXT://{self.address},CONTROLLER://{controllers[number - 1]}"}
         settings |= {"controller.listener.names": "CONTROLLER", "controller.quorum.voters": voters}
         settings |= {"auto.create.topics.enable": "false", "transaction.state.log.min.isr": 1}
+        settings |= {"log.flush.interval.messages": 1} if syncs else {}
         for topic in ("offsets.topic", "transaction.state.log"):
             settings |= {f"{topic}.replication.factor": 1, f"{topic}.num.partitions": 1}
         folder.mkdir(parents=True)
