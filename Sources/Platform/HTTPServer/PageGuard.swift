@@ -28,9 +28,9 @@ public struct PageGuard: Sendable {
   }
 
   func knows(_ host: String, certified: [String]) -> Bool {
+    if host == "localhost" || IPAddress(host) != nil { return true }
     let names = hosts.map { $0.lowercased() } + certified
-    return host == "localhost" || IPAddress(host[...]) != nil || names.contains(host)
-      || names.contains("*\(host.drop { $0 != "." })")
+    return names.contains(host) || names.contains("*\(host.drop { $0 != "." })")
       || origins.contains { $0 == "*" || "\($0):".contains("://\(host):") }
   }
 }
@@ -88,11 +88,13 @@ extension Exchange {
   /// calls this before it trusts a client because of the place from which the client connects.
   public func requireKnownHost() throws(HTTPError) {
     guard let authority = request.authority?.lowercased() else { return }
-    let host =
-      authority.hasPrefix("[") ? authority.dropFirst().prefix { $0 != "]" } : authority.prefix { $0 != ":" }
+    let isBracketed = authority.utf8.first == UInt8(ascii: "[")
+    let end = isBracketed ? UInt8(ascii: "]") : UInt8(ascii: ":")
+    let host = String(
+      decoding: authority.utf8.dropFirst(isBracketed ? 1 : 0).prefix { $0 != end }, as: UTF8.self)
     let pageGuard = httpStream.context.configuration.pageGuard ?? PageGuard()
     let certified = httpStream.context.configuration.tls?.certificates.flatMap(\.names) ?? []
-    if pageGuard.knows(String(host), certified: certified) { return }
+    if pageGuard.knows(host, certified: certified) { return }
     let advice = pageGuard.hostsKey.map { ", or list the name in \($0)" } ?? ""
     throw HTTPError(
       421, code: "unknown_host", "this port is not known as \(host.prefix(253)); use its address\(advice)")

@@ -126,9 +126,7 @@ public final class TablesHandler: HTTPHandler {
         401, "unauthenticated", "the token is not known, or has expired",
         hint: "if the token is from an identity provider, the node's log has the cause")
     }
-    var client = TablesClient(rights, name: rights.name)
-    client.claims = claims
-    return client
+    return TablesClient(rights, name: rights.name, claims: claims)
   }
 
   private func allowOrigin(_ exchange: inout Exchange) {
@@ -300,7 +298,7 @@ public final class TablesHandler: HTTPHandler {
     // The rows may depend on the claims.
     if let claims = client.claims { covered.append(claims) }
     let sum = version.positions.reduce(0) { $0 &+ $1.next.value }
-    return EntityTag(String(CRC32C.checksum(of: covered.readable), radix: 36) + "-" + String(sum, radix: 36))
+    return EntityTag(CRC32C.checksum(of: covered.readable).description + "-" + sum.description)
   }
 
   private func follow(

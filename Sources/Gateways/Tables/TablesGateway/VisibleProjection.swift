@@ -1,4 +1,4 @@
-import Core
+public import Core
 import Database
 import EventFields
 public import EventLog
@@ -7,7 +7,7 @@ import Projections
 import Publishing
 
 /// The client of a request for tables.
-public struct TablesClient: Sendable {
+public final class TablesClient: Sendable {
   /// Nil for the owner of the data directory, who may read everything.
   let rights: LogAccess.Rights?
   /// Nil for a client without a token.
@@ -15,9 +15,10 @@ public struct TablesClient: Sendable {
   /// The name under which it has a share of each limit. It is ASCII, because Swift takes some different subjects for equal strings.
   let account: String?
   /// The verified claims of a provider's token.
-  var claims: ByteBuffer?
+  let claims: ByteBuffer?
 
-  public init(_ rights: LogAccess.Rights?, name: String?) {
+  public init(_ rights: LogAccess.Rights?, name: String?, claims: ByteBuffer? = nil) {
+    self.claims = claims
     self.rights = rights
     self.name = name
     self.account = rights?.account.map { PercentEncoding.encode($0) }

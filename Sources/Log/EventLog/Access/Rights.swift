@@ -117,7 +117,9 @@ public enum ProducerDenial: Hashable, Sendable, CustomStringConvertible {
 
 extension LogAccess {
   /// The authorizer of one client. It allows what the client's principal may do, and what anonymous clients may do.
-  public struct Rights: Sendable {
+  ///
+  /// It is a class, because a request passes its rights on many times, and a copy would retain each list in them.
+  public final class Rights: Sendable {
     /// A user of a provider, with the principals that stand for all users of that provider. The user has the rights of all.
     struct Member {
       let subject: String
@@ -132,9 +134,13 @@ extension LogAccess {
     private let anonymous: Principal
     private let entry: PrincipalTable.Entry?
     private let member: Member?
-    private var hasExpired: (@Sendable () -> Bool)?
+    private let hasExpired: (@Sendable () -> Bool)?
 
-    init(_ entry: PrincipalTable.Entry?, as member: Member? = nil, in access: LogAccess) {
+    init(
+      _ entry: PrincipalTable.Entry?, as member: Member? = nil, in access: LogAccess,
+      until hasExpired: (@Sendable () -> Bool)? = nil
+    ) {
+      self.hasExpired = hasExpired
       self.access = access
       self.entry = entry
       self.member = member
@@ -178,9 +184,7 @@ extension LogAccess {
 
     /// Returns a copy of these rights that counts as revoked once `hasExpired` returns true.
     public func until(_ hasExpired: @escaping @Sendable () -> Bool) -> Rights {
-      var rights = self
-      rights.hasExpired = hasExpired
-      return rights
+      Rights(entry, as: member, in: access, until: hasExpired)
     }
 
     /// The name under which the client owns resources and memory. It is empty for anonymous clients, and nil

@@ -27,7 +27,9 @@ public struct TopicTimeline: Hashable, Sendable {
     init(from random: UUID) { value = max(1, UInt32(truncatingIfNeeded: random.low)) }
 
     /// Eight hexadecimal digits.
-    public var description: String { String(String(UInt64(value) | 1 << 32, radix: 16).dropFirst()) }
+    public var description: String {
+      withUnsafeBytes(of: value.bigEndian) { Hex.encode($0.bytes) }
+    }
   }
 
   private struct Ancestor: Hashable {

@@ -15,15 +15,17 @@ public enum IPAddress: Hashable, Sendable {
 
   /// Parses "192.0.2.1", "2001:db8::1" or "fe80::1%2"; nil for anything else.
   public init?(_ text: some StringProtocol) {
-    let parts = text.split(separator: "%", maxSplits: 1, omittingEmptySubsequences: false)
+    let parts = String(text).utf8.split(
+      separator: UInt8(ascii: "%"), maxSplits: 1, omittingEmptySubsequences: false)
     // inet_pton stops at a NUL byte and accepts the text before it.
-    guard let address = parts.first.map({ String($0) }), !address.utf8.contains(0) else { return nil }
+    guard let address = String(parts[0]), !address.utf8.contains(0) else { return nil }
     var four = in_addr()
     var six = in6_addr()
     if inet_pton(AF_INET6, address, &six) == 1 {
       var scope: UInt32 = 0
       if parts.count == 2 {
-        guard parts[1].utf8.allSatisfy({ $0 >= 0x30 && $0 <= 0x39 }), let number = UInt32(parts[1]) else {
+        guard parts[1].allSatisfy({ $0 >= 0x30 && $0 <= 0x39 }), let number = UInt32(Substring(parts[1]))
+        else {
           return nil
         }
         scope = number

@@ -16,7 +16,7 @@ public struct Declaration: Sendable {
     public let name: String
     public internal(set) var create: DialectSQL
     /// False for an index that cannot reject an event, because it is not unique and limits no length.
-    let affectsRows: Bool
+    package let affectsRows: Bool
     let fingerprint: String
   }
 

@@ -54,16 +54,16 @@ public struct RevisionWithdrawn: Error, CustomStringConvertible, Sendable {
   public var description: String { reason }
 }
 
-/// One version of a declared projection, as the log stores it.
-public struct Revision: Equatable, Sendable {
+/// One version of a declared projection, as the log stores it. It is a class, because each request copies states that contain it.
+public final class Revision: Equatable, Sendable {
   let event: ProjectionDeclared
   public let name: ProjectionName
   public let topics: [TopicName]
   let orderTopic: TopicName
   /// The positions of empty tables.
-  private(set) var start: Positions = [:]
+  let start: Positions
   /// The offsets before which missing events are accepted.
-  private(set) var acceptedEnds: Positions = [:]
+  let acceptedEnds: Positions
 
   public var number: Int { Int(event.revision) }
   public var text: String { event.text }
@@ -107,13 +107,21 @@ public struct Revision: Equatable, Sendable {
     self.name = name
     topics = try event.sources.map { try TopicName($0.topic) }
     orderTopic = try TopicName("\(TopicName.orderPrefix)\(name).\(event.orderRevision)")
+    var start = Positions()
+    var acceptedEnds = Positions()
     for (topic, source) in zip(topics, event.sources) {
       for (index, offset) in source.firstOffsets.enumerated() { start[PartitionID(topic, index)] = offset }
       for (index, end) in source.endOffsets.enumerated() { acceptedEnds[PartitionID(topic, index)] = end }
     }
+    self.start = start
+    self.acceptedEnds = acceptedEnds
   }
 
-  package init(stored bytes: ByteBuffer) throws {
+  public static func == (left: Revision, right: Revision) -> Bool {
+    left === right || left.event == right.event
+  }
+
+  package convenience init(stored bytes: ByteBuffer) throws {
     try self.init(ProjectionDeclared(serializedBytes: bytes.readable))
   }
 

@@ -390,6 +390,7 @@ final class HandlerRunner {
     let writer = writer
     let statements = statements
     let places = places
+    let values = decoded.runs.values
     var countdown = runsUntilSample
     defer { runsUntilSample = countdown }
     overdue = nil
@@ -414,14 +415,10 @@ final class HandlerRunner {
           began = timer.time.monotonic
         }
         if let decider {
-          try await decider.run(run, decoded.runs.values, in: tables)
+          try await decider.run(run, values, in: tables)
         } else {
           for statement in statements[run.handler] {
-            try writer.run(statement) { parameters in
-              for place in places[statement] {
-                decoded.runs.values.bind(run.firstValue + place, to: &parameters)
-              }
-            }
+            try writer.run(statement) { values.bind(places[statement], of: run, to: &$0) }
             if writer.isFull { try await tables.flushIfFull() }
           }
         }

@@ -203,10 +203,7 @@ final class OpenGeneration: Sendable {
       return
     }
     try await store.change { tables in
-      for index in dropped + created.map(\.name) {
-        let sql = "DROP INDEX IF EXISTS \(DynamicSQL.quoted(index))"
-        try await tables.run(DialectSQL(sqlite: sql, postgres: sql))
-      }
+      for index in dropped + created.map(\.name) { try await tables.dropIndex(index) }
       try await tables.replaceViews(new.schema.relations)
       for index in created { try await tables.run(index.create) }
     }

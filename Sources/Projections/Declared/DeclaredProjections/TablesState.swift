@@ -110,6 +110,15 @@ extension TableReader {
     return Positions(found, uniquingKeysWith: max)
   }
 
+  /// The indexes of a declaration that its tables in SQLite lack.
+  func missingIndexes(of declaration: Declaration) async throws(DatabaseError) -> [Declaration.Definition] {
+    let names = try await rows("SELECT name FROM sqlite_schema WHERE type = 'index'") {
+      row throws(DatabaseError) in
+      try row.take(String.self)
+    }
+    return declaration.indexes.filter { !$0.affectsRows && !names.contains($0.name) }
+  }
+
   /// The rejected events of a declared projection from a position on, by topic, partition and offset.
   public func rejectedEvents(from start: ConsistencyToken?, limit: Int) async throws(DatabaseError)
     -> [RejectedEvent]
@@ -185,6 +194,21 @@ extension Tables {
   func create(_ declaration: Declaration) async throws(DatabaseError) {
     for definition in declaration.tables + declaration.indexes { try await run(definition.create) }
     try await replaceViews(declaration.schema.relations)
+  }
+
+  func dropIndex(_ name: String) async throws(DatabaseError) {
+    let sql = "DROP INDEX IF EXISTS \(DynamicSQL.quoted(name))"
+    try await run(DialectSQL(sqlite: sql, postgres: sql))
+  }
+
+  /// Drops the indexes in SQLite that cannot reject an event, and that the plans of the handlers do not use.
+  func dropIndexesOfQueries(in declaration: Declaration) async throws(DatabaseError) {
+    var unused = declaration.indexes.filter { !$0.affectsRows }.map(\.name)
+    for statement in declaration.handlers.flatMap(\.statements) where !unused.isEmpty {
+      let plan = try await reader.plan(of: statement)
+      unused.removeAll { name in plan.contains { "\($0) ".contains(" INDEX \(name) ") } }
+    }
+    for name in unused { try await dropIndex(name) }
   }
 }
 

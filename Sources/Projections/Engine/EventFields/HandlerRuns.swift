@@ -36,6 +36,13 @@ public struct FieldValues: Sendable {
 
   public subscript(index: Int) -> SQLValue { withExtendedLifetime(bytes) { value(index).owned } }
 
+  /// Binds some values of a run to a statement's parameters.
+  ///
+  /// - Parameter places: the places of the values among those of the run.
+  public func bind(_ places: [Int], of run: HandlerRuns.Run, to parameters: inout StatementParameters) {
+    for place in places { bind(run.firstValue + place, to: &parameters) }
+  }
+
   /// Binds a value to a statement's next parameter.
   public func bind(_ index: Int, to parameters: inout StatementParameters) {
     switch value(index) {
@@ -47,6 +54,7 @@ public struct FieldValues: Sendable {
     }
   }
 
+  @inline(__always)
   private func value(_ index: Int) -> FieldValue {
     switch cells[index] {
     case .null: .null

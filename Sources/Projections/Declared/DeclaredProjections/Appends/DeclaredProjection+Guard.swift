@@ -116,7 +116,7 @@ extension DeclaredProjection {
     let result = await suspend {
       appends.add(
         PendingAppend(
-          request: request, isOfNode: isOfNode, receipt: Receipt(of: request, salt: salt),
+          request, isOfNode: isOfNode, receipt: Receipt(of: request, salt: salt),
           partition: partition,
           bytes: bytes, share: share, trace: span.context, waiter: $0))
       if context.settings.ownership != nil { declineForeignAppends() }

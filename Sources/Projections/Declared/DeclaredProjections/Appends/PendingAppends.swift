@@ -5,8 +5,8 @@ import Projections
 import Publishing
 import Runtime
 
-/// A request whose client waits for the outcome.
-struct PendingAppend: Sendable {
+/// A request whose client waits for the outcome. It is a class, because the queue and the round would copy it many times.
+final class PendingAppend: Sendable {
   let request: AppendRequest
   /// True for the event of a timer or a call.
   let isOfNode: Bool
@@ -19,6 +19,21 @@ struct PendingAppend: Sendable {
   let trace: TraceParent?
   /// Gets nil if nothing was appended and the request should be sent again, and an error if the outcome is unknown.
   let waiter: Waiter<Result<AppendRequest.Outcome?, any Error>>
+
+  init(
+    _ request: AppendRequest, isOfNode: Bool, receipt: Receipt?, partition: PartitionID, bytes: Int,
+    share: Double,
+    trace: TraceParent?, waiter: Waiter<Result<AppendRequest.Outcome?, any Error>>
+  ) {
+    self.request = request
+    self.isOfNode = isOfNode
+    self.receipt = receipt
+    self.partition = partition
+    self.bytes = bytes
+    self.share = share
+    self.trace = trace
+    self.waiter = waiter
+  }
 }
 
 /// The requests that wait for the task that writes a projection's tables in use. Callers take turns.

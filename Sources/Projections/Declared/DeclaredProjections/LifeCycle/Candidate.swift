@@ -18,6 +18,10 @@ struct Candidate: Sendable {
   /// The connections of a parallel build, and the number of events from which they pay.
   private static let connectionsMaximum = 4
   private static let parallelEventsMinimum = 1024
+  /// Fewer events do not pay for a later creation of indexes.
+  private static let unindexedEventsMinimum = 4096
+  /// SQLite sorts a new index in memory, so tables of this size get their indexes before the backlog has ended.
+  private static let unindexedBytesMaximum = 256 << 20
 
   private let projection: DeclaredProjection
   private let revision: Revision
@@ -61,6 +65,7 @@ struct Candidate: Sendable {
         try await MemoryBuild(tables: tables, context: context).run { projection.noteProgress() }
         try await buildInParallel(tables)
       }
+      try await buildBeforeIndexing(tables)
       try await catchUp(tables, to: tables.state.reachableEnds(in: context.log))
     }
   }
@@ -97,6 +102,31 @@ struct Candidate: Sendable {
       }
     } cleanup: {
       await store.loop.run { await store.disconnectWriter() }
+    }
+  }
+
+  /// Applies the backlog without the indexes that only queries use, and then creates these indexes with one sort each. A restart
+  /// in between continues without them. PostgreSQL keeps all indexes, because its plans change as the tables grow.
+  private func buildBeforeIndexing(_ tables: OpenGeneration) async throws {
+    if tables.store.isPostgres { return }
+    let goal = try await tables.state.reachableEnds(in: context.log)
+    let isWorthwhile =
+      tables.state.positions == revision.start
+      && revision.start.distance(to: goal) >= Self.unindexedEventsMinimum
+    let missing = try await tables.store.change {
+      if isWorthwhile { try await $0.dropIndexesOfQueries(in: tables.declaration) }
+      return try await $0.reader.missingIndexes(of: tables.declaration)
+    }
+    if missing.isEmpty { return }
+    let limit = min(
+      Self.unindexedBytesMaximum, context.settings.limits.sizeBytesMaximum / (missing.count + 1))
+    try await catchUp(tables, to: goal) {
+      try await tables.store.change { try await $0.reader.size() } < limit
+    }
+    for index in missing {
+      try Task.checkCancellation()
+      try await tables.store.change { try await $0.run(index.create) }
+      projection.noteProgress()
     }
   }
 
@@ -175,9 +205,12 @@ struct Candidate: Sendable {
   // MARK: Catching up
 
   /// Tables that have stopped at an event count as caught up if there are no better ones.
-  private func catchUp(_ tables: OpenGeneration, to goal: Positions) async throws {
+  private func catchUp(
+    _ tables: OpenGeneration, to goal: Positions,
+    while continues: @escaping @Sendable () async throws -> Bool = { true }
+  ) async throws {
     do {
-      try await advance(tables, upTo: nil) { !$0.reaches(goal) }
+      try await advance(tables, upTo: nil) { $0.reaches(goal) ? false : try await continues() }
     } catch is ProjectionFailure where hasNothingBetter(than: tables.state) {
       return
     }
@@ -191,10 +224,10 @@ struct Candidate: Sendable {
 
   private func advance(
     _ tables: OpenGeneration, upTo limits: Positions?,
-    while continues: @escaping @Sendable (Positions) -> Bool
+    while continues: @escaping @Sendable (Positions) async throws -> Bool
   ) async throws {
     try await TablesApplier.with(tables.store, of: tables, upTo: limits, context) { applier in
-      while continues(applier.state.positions) {
+      while try await continues(applier.state.positions) {
         // Writers must not wait for the turns of other builds.
         let isPaused = projection.state.withLock { $0.lifeCycle.isPaused }
         try await applier.step(taking: isPaused ? nil : context.buildTurns)

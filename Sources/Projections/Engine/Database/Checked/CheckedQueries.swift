@@ -44,6 +44,23 @@ extension TableReader {
   public func fullScans(of statement: CheckedStatement, for account: String? = nil)
     async throws(DatabaseError) -> [String]
   {
+    var scans = Set<String>()
+    var subqueries = Set(["CONSTANT"])
+    for line in try await plan(of: statement, for: account) {
+      let words = line.split(separator: " ").map { String($0.filter { $0 != "\"" }) }
+      guard words.count > 1 else { continue }
+      if words[0] == "SCAN", words[1].first?.isLetter == true { scans.insert(words[1]) }
+      if words[0] == "MATERIALIZE" || words[0] == "CO-ROUTINE" { subqueries.insert(words[1]) }
+      let node = Array(words.drop { $0 == "->" || $0 == "Parallel" })
+      if node.count > 3, node.starts(with: ["Seq", "Scan", "on"]) { scans.insert(node[3]) }
+    }
+    return scans.subtracting(subqueries).sorted()
+  }
+
+  /// Returns the lines in which the database describes its plan for a statement.
+  public func plan(of statement: CheckedStatement, for account: String? = nil) async throws(DatabaseError)
+    -> [String]
+  {
     var fence: SQLiteFence?
     defer { fence?.end() }
     if case .sqlite(let connection) = session {
@@ -53,18 +70,11 @@ extension TableReader {
     }
     let explain = DialectSQL(
       sqlite: "EXPLAIN QUERY PLAN \(statement.sql.sqlite)", postgres: "EXPLAIN \(statement.sql.postgres)")
-    var scans = Set<String>()
-    var subqueries = Set(["CONSTANT"])
+    var lines: [String] = []
     try await stream(explain, statement.parameters.map(\.type.example)) { row in
-      guard case .text(let line)? = row.last else { return }
-      let words = line.split(separator: " ").map { String($0.filter { $0 != "\"" }) }
-      guard words.count > 1 else { return }
-      if words[0] == "SCAN", words[1].first?.isLetter == true { scans.insert(words[1]) }
-      if words[0] == "MATERIALIZE" || words[0] == "CO-ROUTINE" { subqueries.insert(words[1]) }
-      let node = Array(words.drop { $0 == "->" || $0 == "Parallel" })
-      if node.count > 3, node.starts(with: ["Seq", "Scan", "on"]) { scans.insert(node[3]) }
+      if case .text(let line)? = row.last { lines.append(line) }
     }
-    return scans.subtracting(subqueries).sorted()
+    return lines
   }
 
   /// Returns the bytes of each table with its indexes. In SQLite, this reads the whole file.

@@ -19,6 +19,8 @@ public struct WriteLimits: Hashable, Sendable {
 public final class EventWriter {
   private struct Statement {
     let checked: CheckedStatement
+    /// Nil for a query. Reading it from `checked` would copy the names of the table and its columns for each event.
+    let kind: CheckedStatement.Write.Kind?
     let postgres: PostgresText
     /// The table that the statement writes, if that table's changes are collected.
     let observed: Relation?
@@ -41,6 +43,7 @@ public final class EventWriter {
         statement.write?.kind == .delete ? columns.map { "+" + $0 } : tests.map(\.sqlite))
       hasher = RowHasher(table: statement.write?.table ?? "")
       self.checked = checked
+      kind = statement.write?.kind
       self.observed = observed
       postgres = .checked(StatementText(checked.sql.postgres))
       key = observed?.key.compactMap { name in observed?.columns.firstIndex { $0.name == name } } ?? []
@@ -153,7 +156,7 @@ public final class EventWriter {
       defer { statement.reset() }
       while try fence.step(statement) {
         // The hook collects the rows of inserts and updates.
-        guard statements[index].checked.write?.kind ?? .delete == .delete else { continue }
+        guard statements[index].kind ?? .delete == .delete else { continue }
         receiveRow { () throws(DatabaseError) in try SQLiteRow(statement).values() }
       }
       try end(rows: Int(sqlite3_changes64(statement.handle.pointer)))
@@ -251,7 +254,7 @@ public final class EventWriter {
   }
 
   private func receiveRow(_ values: () throws(DatabaseError) -> [SQLValue]) {
-    guard statements[current.statement].checked.write == nil else { return collect(values) }
+    guard statements[current.statement].kind == nil else { return collect(values) }
     do { selected = try values() } catch { rowFailure = error }
     selected?.normalizeReals(of: statements[current.statement].checked.columns)
   }
@@ -275,7 +278,7 @@ public final class EventWriter {
       hasDroppedChanges = true
       return
     }
-    let isDeletion = statements[current.statement].checked.write?.kind == .delete
+    let isDeletion = statements[current.statement].kind == .delete
     changes.append((current.event, RowChange(table: table.name, row: row, isDeletion: isDeletion)))
   }
 
@@ -286,13 +289,13 @@ public final class EventWriter {
   }
 
   private func end(rows: Int) throws(DatabaseError) {
-    if statements[current.statement].checked.write == nil { return try endQuery() }
+    if statements[current.statement].kind == nil { return try endQuery() }
     rowsOfEvent += rows
     changedRows += rows
     if rows > 0 { hasChangedRows[current.statement] = true }
     if rowsOfEvent > limits.rowsPerEventMaximum { throw .rejected(.tooManyRows) }
     if let rowFailure { throw rowFailure }
-    if rows == 0 && statements[current.statement].checked.write?.kind == .update { unmatchedUpdates += 1 }
+    if rows == 0 && statements[current.statement].kind == .update { unmatchedUpdates += 1 }
     // Sort by key, because the order in which a statement visits rows depends on its plan and so differs
     // between databases.
     if changes.count - firstChange > 1 {

@@ -498,9 +498,18 @@ extension DatabaseError {
 
   /// Returns a statement on one line, truncated.
   static func quoted(_ sql: String) -> String {
-    // Each rejected event of a replay comes here, and the properties of characters are slow to look up.
-    let words = sql.unicodeScalars.split { !("!"..."~").contains($0) && $0.properties.isWhitespace }
-    let line = words.map { Substring($0) }.joined(separator: " ")
+    // Each rejected event of a replay comes here, so this works on bytes. SQL has no white space outside ASCII.
+    var bytes: [UInt8] = []
+    bytes.reserveCapacity(Limit.quotedBytes)
+    var isAfterSpace = false
+    for byte in sql.utf8 {
+      if byte > 0x20 {
+        if isAfterSpace && !bytes.isEmpty { bytes.append(0x20) }
+        bytes.append(byte)
+      }
+      isAfterSpace = byte <= 0x20
+    }
+    let line = String(decoding: bytes, as: UTF8.self)
     guard line.utf8.count > Limit.quotedBytes else { return line }
     // The view yields no string if it ends inside a character.
     var kept = Limit.quotedBytes - "…".utf8.count

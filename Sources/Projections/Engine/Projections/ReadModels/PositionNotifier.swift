@@ -53,7 +53,9 @@ public struct ConsistencyToken: Hashable, Sendable {
 
 extension ConsistencyToken: CustomStringConvertible {
   /// `cluster-0@1234`, or `cluster-0@1234.5f0c81d2` with a timeline.
-  public var description: String { "\(partition)@\(next)" + (timeline.map { ".\($0)" } ?? "") }
+  public var description: String {
+    partition.description + "@" + next.description + (timeline.map { "." + $0.description } ?? "")
+  }
 }
 
 /// The durable position of a read model in one partition, with callers waiting for it to advance.
