@@ -533,8 +533,8 @@ public final class KafkaReplicator: PartitionAssigner, @unchecked Sendable {
 
   public func spread(_ group: String, partitions count: Int) async throws {
     try await changeInstallation { [id] installation in
-      guard installation.leadership.ownership?.groups[group]?.count ?? 0 != count else { return }
-      installation.leadership.ownership?.groups[group] = count == 0 ? nil : Array(repeating: id, count: count)
+      guard installation.leadership.ownership.groups[group]?.count ?? 0 != count else { return }
+      installation.leadership.ownership.groups[group] = count == 0 ? nil : Array(repeating: id, count: count)
     }
   }
 
@@ -703,7 +703,7 @@ extension KafkaReplicator {
     value.version = value.version + 1
     value.leader = Leadership.Member(replica: replica.replica, node: id)
     value.inSync = [value.leader]
-    value.ownership = value.ownership ?? Ownership()
+    value.format = Leadership.newestFormat
     value.roster.nodes[index].address = advertised
     installation.leadership = value
     return installation

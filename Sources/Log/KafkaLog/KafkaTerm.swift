@@ -296,7 +296,7 @@ final class KafkaTerm: @unchecked Sendable {
     try change(&new)
     let roster = new.leadership.roster
     new.leadership.inSync.removeAll { roster[$0.node] == nil }
-    new.leadership.ownership?.balance(among: roster.nodes.map(\.id).filter(mayOwnPartitions))
+    new.leadership.ownership.balance(among: roster.nodes.map(\.id).filter(mayOwnPartitions))
     if new == installation && further.isEmpty { return }
     guard !isOver else { throw LogError.notLeader }
     new.leadership.version += 1
@@ -316,7 +316,7 @@ final class KafkaTerm: @unchecked Sendable {
     }
     // The other nodes keep their partitions until they have had the time to find the new leader.
     return node != formerLeader && now.since(began) < timeout
-      && installation.leadership.ownership?.groups.values.joined().contains(node) == true
+      && installation.leadership.ownership.groups.values.joined().contains(node)
   }
 
   /// Updates the in-sync set, the owners, the addresses and the invitations. On Kafka, the in-sync set only lists the

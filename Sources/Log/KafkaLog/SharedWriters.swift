@@ -213,7 +213,7 @@ final class SharedWriters: @unchecked Sendable {
       // Only the leader may write a partition that it is about to take back. A leader of release 0.1.0 would not read the new ends.
       guard let bounds = follower.bounds[partition.id], kafka.isShared(partition.id, in: follower.bounds),
         log.partition(partition.id, ofTopic: bounds.topicID) === partition,
-        partition.mayBeShared || log.acceptsAppends, replicator.known.ownership != nil
+        partition.mayBeShared || log.acceptsAppends, replicator.known.format > 0
       else { break }
       return bounds
     } while await replicator.pause(.milliseconds(20)) && !isClosed && replicator.now < deadline

@@ -660,6 +660,7 @@ extension PeerReplicator {
       throw ReplicationError("\(stream.peer) has another generation")
     }
     probedVersions[stream.peer] = value.version
+    if message.knownFormat >= Leadership.newestFormat { election.upgradedNodes.insert(stream.peer) }
     noteHint(version: value.version)
     return message
   }
@@ -668,6 +669,7 @@ extension PeerReplicator {
     var message = ProbeMessage()
     message.cluster = configuration.cluster.field
     message.leadership = election.known.message
+    message.knownFormat = Leadership.newestFormat
     message.hasLeader =
       !isStopping && (hasWon || stream.map { now.since($0.lastAppend) < timing.electionTimeout / 2 } == true)
     if withHighWatermarks, let log {
@@ -735,6 +737,8 @@ extension PeerReplicator {
       response.refusal = "this node's log belongs to another cluster"
     } else if try UUID(field: follow.generation) != leadership.generation {
       response.refusal = "the cluster was recovered without this node; run `varve cluster join` again"
+    } else if follow.knownFormat < leadership.format {
+      response.refusal = ReplicationError.newerRelease.description
     } else if leadership.roster[member.node]?.isWitness == true {
       response.refusal = "this node has joined as a witness, which keeps no log"
     } else if member.replica == leadership.leader.replica

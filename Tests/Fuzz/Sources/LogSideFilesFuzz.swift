@@ -23,8 +23,8 @@ let logSideFilesFuzz = FuzzTarget(name: "log-side-files") { bytes in
     case 7:
       let version = PartitionManifest.version(in: content)
       guard let manifest = PartitionManifest(parsing: content) else { return }
-      precondition(version == PartitionManifest.version)
-      law(ByteBuffer(manifest.text) == content, "the manifest was written otherwise")
+      guard let version else { preconditionFailure("a valid manifest has a version") }
+      law(ByteBuffer(manifest.text(version: version)) == content, "the manifest was written otherwise")
     case 8: checkReplica(content)
     case 9: checkReplica(withChecksumLine(content))
     case 10:

@@ -40,6 +40,20 @@ import Testing
     }
   }
 
+  @Test(arguments: [false, true])
+  func anUpgradedNodeShutsOutOlderNodesOnlyIfTheRestCanCommit(isTakeOver: Bool) throws {
+    func attempt(upgraded: Set<PeerID>) -> Election.Action? {
+      var election = election(on: 1, Leadership(nodes: 3).changed { $0.format = 0 })
+      election.upgradedNodes = upgraded
+      if isTakeOver { return election.takeOver() }
+      #expect(election.tick(now: at(3000)) == .probe)
+      return election.probed(
+        [Opinion(node: peers[2], hasLeader: false)], ends: [:], defect: nil, now: at(3000))
+    }
+    #expect(attempt(upgraded: []) == nil)
+    #expect(try swap(of: attempt(upgraded: [peers[2]])).new.format == Leadership.newestFormat)
+  }
+
   @Test func aLeaderOrAnotherWinnerDelaysTheCampaign() {
     let known = Leadership(nodes: 3)
     let rows: [(value: Leadership, probe: Int?)] = [

@@ -21,7 +21,10 @@ def test_this_release_has_a_fixture():
 def test_data_directories_of_releases_open(folder, release, kind):
     unpack(release, folder, kind)
     node = node_in(folder / kind)
-    check(start(node), release)
+    start(node)
+    # An earlier release refuses this number. It would otherwise destroy what it does not know, such as large chunks in packs.
+    assert {path.read_text().splitlines()[0] for path in node.data.glob("log/*/manifest")} == {"varve partition manifest 4"}
+    check(node, release)
     node.clear_memory()
 
 

@@ -9,7 +9,7 @@ from ..harness import Node
 BAD_DATA = 65
 # The intact manifests of a new log in other formats.
 MANIFEST = "varve partition manifest {}\npartition 0\nfirst_segment 0\ncompacted_end 0\naborted_crc32c 0\ncrc32c {}\n"
-OLDER, NEWER = MANIFEST.format(1, 2380619502), MANIFEST.format(4, 289511517)
+OLDER, NEWER = MANIFEST.format(1, 2380619502), MANIFEST.format(5, 2510764568)
 
 
 def state(directory):
@@ -45,7 +45,7 @@ def test_a_damaged_version_is_not_taken_for_another_format(folder):
     node.run("log", "topic", "create", "jobs")
     manifest = node.data / "log/__varve-0/manifest"
     intact = manifest.read_text()
-    manifest.write_text(intact.replace("manifest 3", "manifest 4"))
+    manifest.write_text(intact.replace("manifest 4", "manifest 5"))
     node.run("log", "append", "jobs", "first")
     assert manifest.read_text() == intact
 

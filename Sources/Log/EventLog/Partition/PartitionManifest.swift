@@ -18,16 +18,20 @@ public struct PartitionManifest: Hashable, Sendable {
   /// The checksum of the aborted transactions in the `.txnindex` files, from `firstSegment` on.
   var abortedChecksum: UInt32
 
-  /// The format version of the whole log, including its events and the tables that are built from them.
-  public static let version = 3
+  /// The format version of the whole log, including its events, the tables that are built from them, and the content that they name.
+  public static let version = 4
+  /// The versions that this release opens. Release 0.1.0 has written version 3.
+  public static let readableVersions = 3...version
 
   private static let title = "varve partition manifest "
   /// A read limit above the size of any valid file.
   private static let bytesMaximum = 1024
 
-  public var text: String {
+  public var text: String { text(version: Self.version) }
+
+  public func text(version: Int) -> String {
     let body = """
-      \(Self.title)\(Self.version)
+      \(Self.title)\(version)
       partition \(partition)
       first_segment \(firstSegment)
       compacted_end \(compactedEnd)
@@ -63,6 +67,23 @@ public struct PartitionManifest: Hashable, Sendable {
     let lines = text.split(separator: "\n")
     guard sealed(lines.dropLast().map { "\($0)\n" }.joined()) == text else { return nil }
     return Int(lines[0].dropFirst(title.count))
+  }
+
+  /// Raises the version in all manifests of a log, before this release writes anything that an older release would misread.
+  /// Release 0.1.0, for example, takes the large chunks in packs for free space.
+  static func upgrade(log: FilePath, files: any FileSystem) throws(FileError) {
+    guard let found = version(ofLog: log, files: files), found < version else { return }
+    let partitions = try files.list(log).compactMap { PartitionID(directoryName: $0.name) }
+    // The manifest of the topic list is read first, so it changes last, and an interrupted upgrade is repeated.
+    for id in partitions.filter({ $0.topic != .metadata }) + [PartitionID(.metadata, 0)] {
+      let path = log / id.directoryName / SegmentDirectory.manifestName
+      // Opening the log repairs or reports a manifest that cannot be read.
+      guard let bytes = try? files.contents(of: path, bytesMaximum: bytesMaximum),
+        version(in: bytes) != version,
+        let manifest = PartitionManifest(parsing: bytes)
+      else { continue }
+      try files.replace(atomically: path, with: ByteBuffer(manifest.text))
+    }
   }
 
   /// Reads a partition's manifest; nil if the file is missing or invalid.
@@ -122,7 +143,7 @@ extension PartitionManifest {
     self.init(
       partition: partition, firstSegment: first, compactedEnd: compactedEnd, abortedChecksum: checksum)
     // A manifest has only one encoding, so this comparison also verifies the checksum.
-    if self.text != text { return nil }
+    guard Self.readableVersions.contains(where: { self.text(version: $0) == text }) else { return nil }
   }
 }
 

@@ -154,6 +154,7 @@ public final class EventLog: Sendable {
       try files.createDirectories(configuration.path)
       lock = LockedValue(
         try FileLock(files, at: configuration.path / Self.lockName, as: .current(time: time)))
+      try PartitionManifest.upgrade(log: configuration.path, files: files)
     } catch {
       throw .file(error)
     }

@@ -106,6 +106,7 @@ extension FollowMessage {
     generation = record.generation.field
     replica = record.replica.field
     epoch = record.epoch
+    knownFormat = Leadership.newestFormat
     self.partitions = partitions.map { key, partition in
       var message = Varve_Replication_V1_FollowerPartition()
       let state = FollowerPartition(partition.progress)
@@ -289,7 +290,7 @@ extension Leadership {
     func member(_ message: Varve_Replication_V1_Member) throws -> Member {
       Member(replica: try UUID(field: message.replica), node: try PeerID(parsing: message.node))
     }
-    guard message.format <= 1 else { throw ReplicationError.newerRelease }
+    guard message.format <= Self.newestFormat else { throw ReplicationError.newerRelease }
     var roster = Roster(name: message.name, nodes: [])
     for node in message.nodes {
       guard let port = UInt16(exactly: node.port), Roster.Node.firstPorts.contains(port) else {
@@ -311,12 +312,12 @@ extension Leadership {
       epoch: message.epoch, roster: roster)
     version = message.version
     inSync = try message.inSync.map(member)
-    ownership = message.format == 0 ? nil : Ownership()
+    format = message.format
     for group in message.groups {
       guard !group.owners.isEmpty, group.owners.allSatisfy({ $0 < roster.nodes.count }) else {
         throw ReplicationError.malformed("owner")
       }
-      ownership?.groups[group.name] = group.owners.map { roster.nodes[Int($0)].id }
+      ownership.groups[group.name] = group.owners.map { roster.nodes[Int($0)].id }
     }
     unknownFields.storage = message.unknownFields
     guard Self.epochs.contains(epoch), version < 1 << 63, inSync.contains(leader), !roster.nodes.isEmpty,
@@ -357,8 +358,8 @@ extension Leadership {
       message.expires = invitation.expires.seconds
       return message
     }
-    message.format = ownership == nil ? 0 : 1
-    message.groups = (ownership?.groups ?? [:]).sorted { $0.key < $1.key }.map { name, owners in
+    message.format = format
+    message.groups = ownership.groups.sorted { $0.key < $1.key }.map { name, owners in
       var message = Varve_Replication_V1_Group()
       message.name = name
       // The partitions of a node that a transfer has removed wait for the next leader.

@@ -52,6 +52,8 @@ public struct Election: Sendable {
   public private(set) var failures = 0
   /// The node's replica. Its id changes when it may have lost records.
   public var own: Leadership.Member
+  /// The other nodes that have shown that they know the newest format.
+  public var upgradedNodes: Set<PeerID> = []
   private let timing: ReplicationTiming
   private var phase = Phase.waiting
   /// The start of the leader's silence: the time of the node's start, of the last message of a leader, or of
@@ -133,14 +135,24 @@ public struct Election: Sendable {
     if known.inSync.count > 1, let other = opinions.first(where: \.hasLeader) {
       return "\(roster.name(of: other.node)) still has a leader"
     }
-    let needed = min(roster.inSyncMinimum, known.inSync.count)
-    let present = 1 + opinions.count { roster[$0.node]?.isWitness == false }
-    return present >= needed ? nil : "only \(present) of the \(needed) nodes that a commit needs responded"
+    let present = opinions.map(\.node).filter { roster[$0]?.isWitness == false }
+    guard 1 + present.count >= neededNodes else {
+      return "only \(1 + present.count) of the \(neededNodes) nodes that a commit needs responded"
+    }
+    return couldCommit(with: present) ? nil : "too few nodes have been upgraded for this node to lead"
+  }
+
+  private var neededNodes: Int { min(known.roster.inSyncMinimum, known.inSync.count) }
+
+  /// A win shuts out the nodes of older releases, and cannot be undone. The cluster must be able to go on without these nodes.
+  private func couldCommit(with others: [PeerID]) -> Bool {
+    known.format == Leadership.newestFormat || 1 + others.count(where: upgradedNodes.contains) >= neededNodes
   }
 
   /// Campaigns at once, because the leader has requested a takeover.
   public mutating func takeOver() -> Action? {
-    guard case .waiting = phase, known.inSync.contains(own) else { return nil }
+    guard case .waiting = phase, known.inSync.contains(own), couldCommit(with: known.inSync.map(\.node))
+    else { return nil }
     return campaign(absent: [known.leader.node], isTakeOver: true)
   }
 
@@ -148,6 +160,7 @@ public struct Election: Sendable {
     let swap = LeadershipSwap(known) {
       $0.epoch = $0.epoch + 1
       $0.leader = own
+      $0.format = Leadership.newestFormat
     }
     phase = .swapping(swap, absent: absent, isTakeOver: isTakeOver)
     return .swap(swap)

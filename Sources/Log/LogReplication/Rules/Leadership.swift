@@ -29,8 +29,11 @@ public struct Leadership: Hashable, Sendable {
   /// The replicas that have synced every committed record. Only they can become leader.
   public var inSync: [Member]
   public var roster: Roster
-  /// Nil with etcd, and on Kafka until a release after 0.1.0 has led.
-  public var ownership: Ownership?
+  /// Empty with etcd.
+  public var ownership = Ownership()
+  /// A leader may write events and tables that only its own release can read. The winner of an election therefore raises the
+  /// format to its own, and from then on nodes of older releases can neither follow nor lead.
+  public var format = Leadership.newestFormat
   var unknownFields = UnknownFields()
 
   /// The fields of newer releases. They are written back, because a swap compares the whole value.
@@ -39,6 +42,8 @@ public struct Leadership: Hashable, Sendable {
 
     func hash(into hasher: inout Hasher) { hasher.combine(storage.bytes) }
   }
+
+  public static let newestFormat: UInt32 = 1
 
   /// The maximum size of the in-sync set. Further nodes follow too, but commits do not wait for them.
   public static let inSyncMaximum = 5

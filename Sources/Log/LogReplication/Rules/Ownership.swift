@@ -62,7 +62,7 @@ public struct Ownership: Hashable, Sendable {
 extension Leadership {
   /// The node that should decide, append and apply the events of a partition.
   public func owner(of partition: Int, in group: String) -> PeerID {
-    ownership?.owner(of: partition, in: group) ?? leader.node
+    ownership.owner(of: partition, in: group) ?? leader.node
   }
 }
 

@@ -80,13 +80,15 @@ package struct LogDirectories: Sendable {
   /// Throws if a program with another format has written the directory. Call it before anything is written, even a lock.
   package func requireOwnFormat() throws {
     let own = PartitionManifest.version
-    guard let found = PartitionManifest.version(ofLog: log, files: LocalFileSystem()), found != own else {
+    guard let found = PartitionManifest.version(ofLog: log, files: LocalFileSystem()),
+      !PartitionManifest.readableVersions.contains(found)
+    else {
       return
     }
     throw CommandFailure(
       .data,
       "\(data ?? log) was written by \(found < own ? "an older" : "a newer") version of Varve: it has format \(found), "
-        + "and this program reads format \(own)",
+        + "and this program reads the formats \(PartitionManifest.readableVersions.lowerBound) to \(own)",
       hint: "nothing was changed; use the program that wrote the directory, or name another directory")
   }
 

@@ -185,7 +185,7 @@ private struct AssignedProjections: ProjectionOwnership {
   var hasOtherNodes: Bool { assigner.status.leadership.inSync.count > 1 }
 
   func ownPartitions(of projection: ProjectionName) -> Set<Int>? {
-    assigner.status.leadership.ownership?.groups[projection.text].map { owners in
+    assigner.status.leadership.ownership.groups[projection.text].map { owners in
       Set(owners.indices.filter { owners[$0] == assigner.id })
     }
   }

@@ -256,7 +256,7 @@ package struct KafkaMigration {
           closed.phase = .closed
           closed.leadership.leader = Leadership.Member(replica: log.replica?.replica ?? .zero, node: own)
           closed.leadership.inSync = [closed.leadership.leader]
-          closed.leadership.ownership = nil
+          closed.leadership.ownership = Ownership()
           try await transfer.commit(closed)
         }
       }

@@ -38,8 +38,8 @@ public struct Varve_Replication_V1_Leadership: Protobuf.Message {
 
   public var invitations: [Varve_Replication_V1_Invitation] = []
 
-  /// Rises with a change that older releases must not ignore. They refuse the value then. With 1, the log is on Kafka, and the writers
-  /// of shared partitions publish their ends.
+  /// Rises with a change that older releases must not ignore. They refuse the value then. It is 1 once a node of release 0.2.0
+  /// or later has won an election.
   public var format: UInt32 = 0
 
   /// Sorted by name.
@@ -216,6 +216,9 @@ public struct Varve_Replication_V1_Probe: Protobuf.Message {
 
   public var highWatermarks: [Varve_Replication_V1_Position] = []
 
+  /// The highest `format` of `Leadership` that the sender knows.
+  public var knownFormat: UInt32 = 0
+
   private var _cluster: ByteBuffer?
   private var _leadership: Protobuf.ProtobufBox<Varve_Replication_V1_Leadership>?
 
@@ -227,6 +230,7 @@ public struct Varve_Replication_V1_Probe: Protobuf.Message {
     .plain(3, .bool, MemoryLayout<Self>.offset(of: \.isCandidate)),
     .plain(4, .bool, MemoryLayout<Self>.offset(of: \.hasLeader)),
     .repeated(5, Varve_Replication_V1_Position.self, MemoryLayout<Self>.offset(of: \.highWatermarks)),
+    .plain(6, .uint32, MemoryLayout<Self>.offset(of: \.knownFormat)),
   ])
 }
 
@@ -257,6 +261,9 @@ public struct Varve_Replication_V1_Follow: Protobuf.Message {
   /// True if the follower has lost write-ahead entries, so that any partition may end too early.
   public var mayLackRecords: Bool = false
 
+  /// The highest `format` of `Leadership` that the follower knows.
+  public var knownFormat: UInt32 = 0
+
   private var _cluster: ByteBuffer?
   private var _generation: ByteBuffer?
   private var _replica: ByteBuffer?
@@ -270,6 +277,7 @@ public struct Varve_Replication_V1_Follow: Protobuf.Message {
     .plain(4, .int32, MemoryLayout<Self>.offset(of: \.epoch)),
     .repeated(5, Varve_Replication_V1_FollowerPartition.self, MemoryLayout<Self>.offset(of: \.partitions)),
     .plain(6, .bool, MemoryLayout<Self>.offset(of: \.mayLackRecords)),
+    .plain(7, .uint32, MemoryLayout<Self>.offset(of: \.knownFormat)),
   ])
 }
 
