@@ -453,7 +453,9 @@ class Bench:
         self.sync()
         disk = mount.backing[0]
         disk.rename(disk.with_name("lost"))
-        stored = sum(path.stat().st_size for root in mount.backing[:DISKS] for path in root.glob("packs/*")) * DISKS / (DISKS - 1)
+        stored = (
+            sum(path.stat().st_size for root in mount.backing[:DISKS] for path in root.glob("packs-v2/*")) * DISKS / (DISKS - 1)
+        )
         before = mount.read_bytes()
         seconds = self.varve_files(mount, "disk", "add", disk.name, disk) + self.varve_files(mount, "repair")
         return self.options.files / seconds, (mount.read_bytes() - before) / stored
@@ -496,7 +498,7 @@ class Bench:
         def usage():
             self.sync()
             paths = [path for root in mount.backing for path in pathlib.Path(root).rglob("*")]
-            content = [path for path in paths if path.suffix == ".dat" or path.parent.name == "packs"]
+            content = [path for path in paths if path.suffix == ".dat" or path.parent.name == "packs-v2"]
             return [sum(path.stat().st_blocks * 512 for path in part) for part in (content or paths, paths)] + [len(paths)]
 
         os.mkdir(f"{mount.directory}/space")

@@ -104,8 +104,8 @@ struct HolderTests {
     let cluster = try await ClusterFixture(disks: [1, 1, 1])
     let stripe = try await cluster.write(2, 1)
     let holder = cluster.holder(of: try #require(stripe.disks[1]))
-    let pack = try #require(try holder.files.list("/d1/packs").first { $0.name.hasSuffix(".pack") })
-    try holder.files.open(FilePath("/d1/packs") / pack.name, .write).write(ByteBuffer("rot"), at: 2000)
+    let pack = try #require(try holder.files.list("/d1/packs-v2").first { $0.name.hasSuffix(".pack") })
+    try holder.files.open(FilePath("/d1/packs-v2") / pack.name, .write).write(ByteBuffer("rot"), at: 2000)
     #expect(try await cluster.store.check(stripe, .shallow).map(\.chunk) == [1])
     #expect(cluster.holders.allSatisfy { $0.reads == ($0 === holder ? 1 : 0) })
   }

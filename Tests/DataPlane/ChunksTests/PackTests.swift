@@ -51,8 +51,8 @@ import Testing
   }
 
   private static func paths(_ suffix: String, in files: any FileSystem) throws -> [FilePath] {
-    try files.list(root / "packs").map(\.name).filter { $0.hasSuffix(suffix) }.sorted().map {
-      root / "packs" / $0
+    try files.list(root / "packs-v2").map(\.name).filter { $0.hasSuffix(suffix) }.sorted().map {
+      root / "packs-v2" / $0
     }
   }
 
@@ -191,12 +191,33 @@ import Testing
     #expect(PackedName(name)?.fileName == (isPacked ? name : nil))
   }
 
+  @Test("The packs of release 0.1.0 move out of its sight", arguments: [false, true])
+  func formerDirectory(hasBothDirectories: Bool) throws {
+    let files = try Self.disk()
+    let former = Self.root / PackDirectory.formerName
+    let packs = Self.open(files)
+    for number in 0..<2 {
+      try Self.write(try Self.chunk(number), as: number, to: packs)
+      packs.closeOpenPack()
+    }
+    if hasBothDirectories {
+      let pack = try Self.paths(".pack", in: files)[0]
+      try files.createDirectory(former)
+      try files.rename(pack, to: former / pack.name)
+    } else {
+      try files.rename(packs.directory, to: former)
+    }
+    let upgraded = Self.open(files)
+    for number in 0..<2 { #expect(try upgraded.read(Self.name(number))?.bytes == Self.chunk(number)) }
+    #expect(try !files.exists(former))
+  }
+
   @Test("A pack that was renamed is kept") func renamedPack() throws {
     let files = try Self.disk()
     let packs = Self.open(files)
     for number in 0..<4 { try Self.write(try Self.chunk(number, bytes: 60_000), as: number, to: packs) }
     let bytes = try Self.packBytes(in: files)
-    try files.rename(try Self.paths(".pack", in: files)[0], to: Self.root / "packs/1-1.pack")
+    try files.rename(try Self.paths(".pack", in: files)[0], to: Self.root / "packs-v2/1-1.pack")
     try Self.maintain(Self.open(files))
     #expect(try Self.packBytes(in: files) == bytes)
   }
@@ -259,7 +280,7 @@ import Testing
     }
     try packs.remove(expected.keys.map(Self.name))
     try Self.maintain(packs)
-    #expect(try files.list(Self.root / "packs").map(\.name) == ["reserve"])
+    #expect(try files.list(Self.root / "packs-v2").map(\.name) == ["reserve"])
   }
 
   // MARK: Locators
@@ -388,7 +409,7 @@ import Testing
     let stripes = [try await write(0, to: fixture.store), try await write(1, to: fixture.store)]
     #expect(try stripes.allSatisfy { try !files.exists(fixture.path(0, of: $0)) })
 
-    try files.removeTree("/disks/1/packs")
+    try files.removeTree("/disks/1/packs-v2")
     for (number, stripe) in stripes.enumerated() {
       #expect(try await fixture.store.check(stripe, .deep).count == 1)
       let repaired = try await fixture.store.repair(stripe)

@@ -38,10 +38,10 @@ def test_damaged_markers_packs_and_indexes_heal(folder):
             write(folder / f"mnt/{number}", randbytes(60_000))
             node.stop()
             node.start()
-        node.wait_until("the indexes", lambda: len(list(folder.glob("d0/packs/*.index"))) == 3)
+        node.wait_until("the indexes", lambda: len(list(folder.glob("d0/packs-v2/*.index"))) == 3)
         node.settings["files.scrub.interval"] = "1s"
         node.stop()
-        marker, (flipped, cut, deleted) = folder / "d0/.wormfs_disk.json", sorted(folder.glob("d0/packs/*.pack"))
+        marker, (flipped, cut, deleted) = folder / "d0/.wormfs_disk.json", sorted(folder.glob("d0/packs-v2/*.pack"))
         flip(marker, read(marker).index(b'"d0"') + 2)
         flip(flipped, 1000)
         flip(flipped.with_suffix(".index"), 10)

@@ -45,7 +45,7 @@ def packed_chunks(disks):
     """The records of the packed chunks on the disks that match a pattern, by the paths that they would have as files."""
 
     def packs():
-        return sorted(glob.glob(f"{disks}/packs/*.pack"), key=lambda path: int(Path(path).name.split("-")[0]))
+        return sorted(glob.glob(f"{disks}/packs-v2/*.pack"), key=lambda path: int(Path(path).name.split("-")[0]))
 
     while True:
         listed = packs()

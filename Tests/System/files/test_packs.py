@@ -16,7 +16,7 @@ pytestmark = pytest.mark.needs("root", "fuse")
 
 
 def pack_bytes(folder):
-    return sum(path.stat().st_size for path in folder.glob("d*/packs/*.pack"))
+    return sum(path.stat().st_size for path in folder.glob("d*/packs-v2/*.pack"))
 
 
 def test_deleted_chunks_free_their_space(folder):
@@ -42,9 +42,9 @@ def test_a_node_finds_old_chunks_by_locators_and_replaces_a_damaged_locator(fold
     with start(folder, 3, settings) as node:
         files = {write(folder / f"mnt/{number}", content): content for number in range(130) for content in [randbytes(512 << 10)]}
         node.stop()
-        node.start().wait_until("the locators", lambda: len(list(folder.glob("d*/packs/*.locator"))) == 3)
+        node.start().wait_until("the locators", lambda: len(list(folder.glob("d*/packs-v2/*.locator"))) == 3)
         node.kill()
-        flip(next(folder.glob("d0/packs/*.locator")), 10_000)
+        flip(next(folder.glob("d0/packs-v2/*.locator")), 10_000)
         assert "no issues" in node.start().files("verify", "--deep")
         node.wait_for_lines("locator is damaged")
         before = pack_bytes(folder)
@@ -90,7 +90,7 @@ def test_a_flipped_bit_costs_one_chunk_and_the_packs_alone_have_the_files(folder
         files = {str(number): read(write(folder / f"mnt/{number}", randbytes(6000))) for number in range(20)}
         node.stop()
         flip_header(list(packed_chunks(folder / "d0").values())[5])
-        for index in folder.glob("d*/packs/*.index"):
+        for index in folder.glob("d*/packs-v2/*.index"):
             index.unlink()
         assert "1 issue" in node.files("verify", "--deep", code=ISSUES_FOUND)
         node.files("repair")

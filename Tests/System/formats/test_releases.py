@@ -22,7 +22,7 @@ def test_data_directories_of_releases_open(folder, release, kind):
     unpack(release, folder, kind)
     node = node_in(folder / kind)
     start(node)
-    # An earlier release refuses this number. It would otherwise destroy what it does not know, such as large chunks in packs.
+    # An earlier release refuses this number. It would otherwise misread the events and the content of this release.
     assert {path.read_text().splitlines()[0] for path in node.data.glob("log/*/manifest")} == {"varve partition manifest 4"}
     check(node, release)
     node.clear_memory()

@@ -19,7 +19,7 @@ SETTINGS |= {"files.mounts": ["mnt"], "files.lease": "1s", "bangumi.timeline": T
 
 # The rows of docs/operating/history.md, each with the markers that may stay and the files that may have them.
 ALLOWED = {
-    "the content of a deleted small file": ("packed", r"d\d/packs/"),
+    "the content of a deleted small file": ("packed", r"d\d/packs-v2/"),
     "the record of a resumable upload": ("upload", r"data/(log/.*files-0|projections/files)/|d\d/log-copy/"),
     "the audit topic": ("policy|principal|snapshot", r"data/log/varve\.audit-0/"),
     "the topic `timeline`": ("comment", r"data/log/timeline-0/"),

@@ -3,6 +3,13 @@ import Disk
 import Observability
 import Runtime
 
+/// The directory of a disk that has its packs.
+public enum PackDirectory {
+  public static let name = "packs-v2"
+  /// The directory of release 0.1.0. That release must not see later packs, since it takes their large chunks for free space.
+  public static let formerName = "packs"
+}
+
 /// The packed chunks of one disk, in files that are only appended to. docs/internals/packs.md has the rules.
 /// All calls block, except where they say otherwise.
 ///
@@ -35,7 +42,6 @@ final class ChunkPacks: Sendable {
     var locator: LocatorBuilder?
   }
 
-  static let directoryName = "packs"
   /// A bad sector costs the chunks in one such block of a pack that has no index.
   private static let scanBlockBytes = 64 << 10
 
@@ -65,7 +71,9 @@ final class ChunkPacks: Sendable {
     random: any RandomSource, log: Logger
   ) {
     self.root = root
-    directory = root / Self.directoryName
+    let former = root / PackDirectory.formerName
+    let current = root / PackDirectory.name
+    directory = isReadOnly && (try? files.exists(current)) == false ? former : current
     self.files = files
     self.isReadOnly = isReadOnly
     self.locatorChunksMinimum = locatorChunksMinimum
@@ -135,9 +143,26 @@ final class ChunkPacks: Sendable {
     try fileNames().compactMap { Pack(fileName: $0) }.sorted()
   }
 
+  /// Moves the packs that release 0.1.0 has written. The disk has both directories if that release has used the disk again.
+  private func takeFormerPacks() throws(FileError) {
+    let former = root / PackDirectory.formerName
+    guard try files.exists(former) else { return }
+    if try files.exists(directory) {
+      for entry in try files.list(former) {
+        try files.rename(former / entry.name, to: directory / entry.name)
+      }
+      try files.syncDirectory(directory)
+      try files.removeTree(former)
+    } else {
+      try files.rename(former, to: directory)
+    }
+    try files.syncDirectory(root)
+  }
+
   /// Builds the table from the disk without changing any pack. Of several records with one name, the last
   /// wins.
   private func load(_ progress: () -> Void) throws(FileError) -> PackTable {
+    if !isReadOnly { try takeFormerPacks() }
     let names = try fileNames()
     var table = try loadLocators(among: names, progress)
     var writesLocators = !isReadOnly

@@ -70,7 +70,6 @@ public struct PartitionManifest: Hashable, Sendable {
   }
 
   /// Raises the version in all manifests of a log, before this release writes anything that an older release would misread.
-  /// Release 0.1.0, for example, takes the large chunks in packs for free space.
   static func upgrade(log: FilePath, files: any FileSystem) throws(FileError) {
     guard let found = version(ofLog: log, files: files), found < version else { return }
     let partitions = try files.list(log).compactMap { PartitionID(directoryName: $0.name) }

@@ -24,8 +24,9 @@ package struct ReturnedDisk {
   /// Copies the chunks and packs that the disk in use lacks. It replaces nothing, and can be repeated.
   package func merge() throws {
     for entry in try files.list(source) where entry.kind == .directory {
-      guard Int(entry.name) != nil || entry.name == "packs" else { continue }
-      try merge(source / entry.name, into: target / entry.name)
+      let name = entry.name == PackDirectory.formerName ? PackDirectory.name : entry.name
+      guard Int(name) != nil || name == PackDirectory.name else { continue }
+      try merge(source / entry.name, into: target / name)
     }
   }
 
