@@ -161,7 +161,8 @@ public enum PlacementError: Error, Hashable, Sendable {
 extension PlacementError: CustomStringConvertible {
   public var description: String {
     switch self {
-    case .noDisks: "no disk takes chunks: all are offline, full, or hold this stripe already"
+    case .noDisks:
+      "no disk takes chunks: all are offline, have no more space than their `min_free`, or hold this stripe already"
     case .tooFewDisks(let needed, let available): "\(needed) disks are needed, and \(available) take chunks"
     case .tooFewNodes(let needed, let available):
       "content must be stored on \(needed) nodes, and \(available) can take it, see `varve files disk list`"

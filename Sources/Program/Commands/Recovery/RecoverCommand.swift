@@ -184,7 +184,7 @@ struct RecoverCommand: DataCommand {
     }
     let start =
       source.last.source == .cluster && !keepsDisks
-      ? "unless cluster.bootstrap is set, run `varve cluster init`; start this node, and let the other nodes join with new data directories and disks"
+      ? "start this node. For a cluster, first run `varve cluster init` unless cluster.bootstrap is set, and let the other nodes join with new data directories and disks"
       : "start the node"
     try show(
       [start, Self.revocationAdvice, "run `varve backup create`, except in a drill"].map { ("next", $0) },

@@ -131,7 +131,7 @@ extension CommandFailure {
     case .unknownConsumer:
       "`varve log consumers list` lists the consumers; to remove a Kafka consumer group, add --group"
     case .file(let error) where error.number == .accessDenied:
-      "run the command as the user of the node, and give that user the directory with `chown`"
+      "run the command as the user of the node, who must own the data directory and be able to read the files that you name"
     case .file(.locked):
       "this command needs the data directory for itself: stop the node, or wait until the other command has ended"
     default: nil

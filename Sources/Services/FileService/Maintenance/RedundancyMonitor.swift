@@ -193,7 +193,9 @@ public struct RedundancyMonitor: Sendable {
     if nodes < needed {
       problems.append("new content needs \(needed.counted("node")), and too many are away or draining")
     } else if width == nil {
-      problems.append("too few disks have space for new files with their parity, see `varve files disk list`")
+      problems.append(
+        "too few disks have space for new files with their parity, beyond the `min_free` of each disk, see `varve files disk list`"
+      )
     }
     if let shortage = service.logCopies?.shortage {
       problems.append("\(shortage), see `varve files verify --quick`")

@@ -69,7 +69,8 @@ struct SpaceKeeper {
     if chunks.disks.count >= disksMinimum(for: coding) { return }
     throw FileOperationError(
       .noSpace,
-      "the policy \(coding) needs at least \(disksMinimum(for: coding)) disks, and the file system has \(chunks.disks.count): add disks, or choose less parity"
+      "the policy \(coding) needs at least \(disksMinimum(for: coding)) disks, and the file system has \(chunks.disks.count): "
+        + "add disks, or choose fewer chunks with `varve cluster policy set /`"
     )
   }
 
