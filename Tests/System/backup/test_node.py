@@ -270,7 +270,7 @@ def test_a_file_that_was_edited_around_the_moment_returns_as_in_the_earlier_back
 
 
 def remove_packs(node):
-    for packs in node.folder.glob("d*/packs"):
+    for packs in node.folder.glob("d*/packs-v2"):
         shutil.rmtree(packs)
     assert not node.chunks()
 

@@ -26,5 +26,5 @@ def test_page_shows_losses_to_the_best_peer_and_what_was_not_measured():
     page = " ".join(performance.render_page(results).split())
     assert "| ms | 20 | Apache Kafka | 10 | 0.5 |" in page
     assert "| files/s | 1,000 | MooseFS | 4,000 | 0.25 |" in page
-    assert 'GlusterFS, "Kafka: produce"' in page.partition("Not measured")[2]
+    assert 'GlusterFS, "Replay a million events"' in page.partition("Not measured")[2]
     assert "0.25× MooseFS" in ElementTree.fromstring(performance.render_chart(results)).itertext()

@@ -125,6 +125,8 @@ def test_principals_that_cannot_be_read_keep_their_names(folder):
 def test_a_revocation_after_old_damage_leaves_the_other_principals(folder):
     with Node(folder).start() as node:
         secrets = [access(node, "add", name, "--right=manage") for name in ("anna", "ben")]
+        # The node reads its own new events in the background, and would find the damage before the revocation.
+        node.settle()
         flip(segment(node, "varve.access"), RECORD)
         revocation = node.run("access", "revoke", "anna", code=None)
         assert [api(node, secret, path="/overview")[0] for secret in secrets] == [401, 200]
