@@ -26,9 +26,14 @@ import Testing
       [0x08, 1], field(2, [UInt8](repeating: 0xff, count: 16)), [0x18, 1], field(4, member), field(5, member),
       field(6, Array("test".utf8)), field(7, node),
     ]
-    #expect(
-      try Leadership(nodes: 1).encoded()
-        == Leadership.appendingChecksum(to: ByteBuffer(fields.flatMap(\.self))))
+    var value = Leadership(nodes: 1)
+    // Release 0.1.0 has written no format.
+    for (format, last) in [(UInt32(0), [UInt8]()), (1, [0x48, 1])] {
+      value.format = format
+      let bytes = Leadership.appendingChecksum(to: ByteBuffer(fields.flatMap(\.self) + last))
+      #expect(try value.encoded() == bytes)
+      #expect(try Leadership(encoded: bytes) == value)
+    }
   }
 
   @Test func aValueWithAnyFlippedBitIsRefused() throws {
