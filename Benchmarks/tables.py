@@ -289,8 +289,7 @@ class Benchmark:
             read_until(writer, last_words)
             return (time.monotonic() - began) * 1000
 
-        (self.node.folder / "score.sql").write_text(SCORE)
-        self.node.run("projections", "apply", "score.sql")
+        tables_guard.declare(self.node, "score", SCORE)
         vote = b'{"key":"a","value":{}}'
         post = b"POST /projections/score/events HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
         post += b"Content-Length: %d\r\n\r\n%s" % (len(vote), vote)

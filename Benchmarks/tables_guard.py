@@ -42,7 +42,7 @@ end
 
 # TPC-C's sizes, with four warehouses.
 WAREHOUSES, DISTRICTS, CUSTOMERS, ITEMS = 4, 10, 3000, 100_000
-# The function has the statements of the handlers in tpcc.sql. Sorted items keep its transactions from deadlocks.
+# The function writes the same rows as the handlers in tpcc.sql, with fewer statements. Sorted items prevent deadlocks.
 ORDERS_PEER = f"""{"".join(re.findall(r"^create .*?;", TPCC, re.DOTALL | re.MULTILINE))}
 insert into warehouse select w, 'W', 0.1, 0 from generate_series(1, {WAREHOUSES}) w;
 insert into district select w_id, d, 'D', 0.05, 0, 1 from warehouse, generate_series(1, {DISTRICTS}) d;
