@@ -18,7 +18,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from figures import record
 from System.harness import Cluster, free_port, run
 from System.harness.process import kill_processes
-from System.kafka.broker import KAFKA_HOME, ApacheKafka, Broker, Clients
+from System.kafka.broker import ApacheKafka, Broker, Clients
 
 RECORD_BYTES = 1000
 STEADY_RATE = 2000
@@ -77,7 +77,7 @@ def start_kafka(folder, count):
     controllers = [f"127.0.0.1:{free_port()}" for _ in range(count)]
     brokers = [ApacheKafka(folder / str(number), controllers, number) for number in range(1, count + 1)]
     for broker in brokers:
-        broker.launch(["java", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-cp", f"{KAFKA_HOME}/libs/*"])
+        broker.launch(ApacheKafka.PRODUCTION_JAVA)
     return System("Kafka", brokers[0].address, [broker.wait_until_ready() for broker in brokers])
 
 
@@ -112,11 +112,12 @@ def measure(folder, count, options):
         for system in systems:
             system.administer(AdminClient.create_topics, NewTopic(topic, partitions, count))
             system.produce(topic, records)
-        sides = [(system, topic) for system in systems]
+        sides = [(system, topic, records) for system in systems]
         if partitions == 1 and not options.alone:
             systems[1].administer(AdminClient.create_topics, NewTopic("synced", 1, count, config={"flush.messages": "1"}))
-            sides.append((systems[1], "synced"))
-        turns = [[system.turn(name, records) for system, name in sides] for _ in range(options.turns)]
+            # Kafka syncs each batch on its own, so all records would take minutes.
+            sides.append((systems[1], "synced", records // 10))
+        turns = [[system.turn(name, amount) for system, name, amount in sides] for _ in range(options.turns)]
         print(f"nodes: {count}, partitions: {partitions}")
         for column, (name, title) in enumerate(COLUMNS.items()):
             ours, *theirs = (statistics.median(row[column] for row in rows) for rows in zip(*turns))

@@ -98,11 +98,11 @@ def append(port, path, events):
     client.close()
 
 
-def write_in_turns(urls, server, options, schema=PEER, transaction=TRANSACTION, requests=REQUESTS, clients=CLIENTS):
+def write_in_turns(urls, server, options, schema=PEER, transaction=TRANSACTION, requests=REQUESTS, clients=CLIENTS, warm_up=1):
     """The median rates of Varve, whose clients are divided among the URLs, and of the PostgreSQL server."""
 
-    def load(url):
-        command = ["wrk", "-t1", f"-c{clients // len(urls)}", f"-d{options.seconds}s", "--timeout=60s", "-s", script, url]
+    def load(url, seconds=options.seconds):
+        command = ["wrk", "-t1", f"-c{clients // len(urls)}", f"-d{seconds}s", "--timeout=60s", "-s", script, url]
         output = run(command).stdout
         assert not re.search("Non-2xx|Socket errors", output), output
         return float(re.search(r"Requests/sec:\s+(\S+)", output)[1])
@@ -111,6 +111,7 @@ def write_in_turns(urls, server, options, schema=PEER, transaction=TRANSACTION, 
     script, ours, theirs = server.folder / "requests.lua", [], []
     # Without a seed, each turn and each wrk would send the same keys.
     script.write_text(f'math.randomseed(tonumber(io.open("/proc/self/stat"):read("*n")))\n{requests}')
+    load(urls[0], warm_up)
     for _ in range(3):
         os.sync()
         with concurrent.futures.ThreadPoolExecutor(len(urls)) as pool:
@@ -201,12 +202,12 @@ def measure_gateways(folder, options, report):
         return report("guarded writes on two gateways", "not measured", "set KAFKA_HOME")
     folder.chmod(0o755)
     with (
-        ApacheKafka(folder / "kafka", syncs=True).start() as broker,
+        ApacheKafka(folder / "kafka", syncs=True).launch(ApacheKafka.PRODUCTION_JAVA).wait_until_ready() as broker,
         Postgres(folder / "shared", initdb=[], settings={"max_connections": 200}) as server,
         Gateways(folder / "gateways", [broker.address], server) as cluster,
     ):
         cluster.add(2, {"access.anonymous": "manage"})
         declare(cluster.leader(), text=BANK.replace("guarded\n", "guarded\n-- @partitions 8 by id\n"))
         cluster.wait_until_even("bank")
-        rates = write_in_turns([url_of(node) for node in cluster.nodes], server, options)
+        rates = write_in_turns([url_of(node) for node in cluster.nodes], server, options, warm_up=60)
     compare(report, "tables guard gateways", "guarded writes on two gateways", "PostgreSQL alone", rates)

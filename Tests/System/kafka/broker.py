@@ -75,6 +75,8 @@ class ApacheKafka(Clients):
     """A broker of the release in KAFKA_HOME, which is also a controller. `number` counts from 1 among `controllers`."""
 
     JAVA = ("java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{KAFKA_HOME}/libs/*")
+    # With these options, a broker needs a warm-up, and is faster afterwards.
+    PRODUCTION_JAVA = ("java", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-cp", f"{KAFKA_HOME}/libs/*")
 
     def __init__(self, folder, controllers=None, number=1, syncs=False):
         self.address, self.number = f"127.0.0.1:{free_port()}", number
