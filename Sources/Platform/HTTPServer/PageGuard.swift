@@ -28,7 +28,6 @@ public struct PageGuard: Sendable {
   }
 
   func knows(_ host: String, certified: [String]) -> Bool {
-    if host == "localhost" || IPAddress(host) != nil { return true }
     let names = hosts.map { $0.lowercased() } + certified
     return names.contains(host) || names.contains("*\(host.drop { $0 != "." })")
       || origins.contains { $0 == "*" || "\($0):".contains("://\(host):") }
@@ -92,6 +91,7 @@ extension Exchange {
     let end = isBracketed ? UInt8(ascii: "]") : UInt8(ascii: ":")
     let host = String(
       decoding: authority.utf8.dropFirst(isBracketed ? 1 : 0).prefix { $0 != end }, as: UTF8.self)
+    if host == "localhost" || IPAddress(host) != nil { return }
     let pageGuard = httpStream.context.configuration.pageGuard ?? PageGuard()
     let certified = httpStream.context.configuration.tls?.certificates.flatMap(\.names) ?? []
     if pageGuard.knows(host, certified: certified) { return }

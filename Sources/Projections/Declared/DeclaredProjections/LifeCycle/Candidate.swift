@@ -65,8 +65,9 @@ struct Candidate: Sendable {
         try await MemoryBuild(tables: tables, context: context).run { projection.noteProgress() }
         try await buildInParallel(tables)
       }
-      try await buildBeforeIndexing(tables)
-      try await catchUp(tables, to: tables.state.reachableEnds(in: context.log))
+      let goal = try await tables.state.reachableEnds(in: context.log)
+      try await buildBeforeIndexing(tables, to: goal)
+      try await catchUp(tables, to: goal)
     }
   }
 
@@ -107,9 +108,8 @@ struct Candidate: Sendable {
 
   /// Applies the backlog without the indexes that only queries use, and then creates these indexes with one sort each. A restart
   /// in between continues without them. PostgreSQL keeps all indexes, because its plans change as the tables grow.
-  private func buildBeforeIndexing(_ tables: OpenGeneration) async throws {
-    if tables.store.isPostgres { return }
-    let goal = try await tables.state.reachableEnds(in: context.log)
+  private func buildBeforeIndexing(_ tables: OpenGeneration, to goal: Positions) async throws {
+    if tables.store.isPostgres || tables.declaration.indexes.allSatisfy(\.affectsRows) { return }
     let isWorthwhile =
       tables.state.positions == revision.start
       && revision.start.distance(to: goal) >= Self.unindexedEventsMinimum
