@@ -423,6 +423,7 @@ public final class KafkaReplicator: PartitionAssigner, @unchecked Sendable {
     var response = PollResponse()
     if poll.isCandidacy {
       response.isAhead = follower?.isAheadOfKafka == true
+      response.knownFormat = Leadership.newestFormat
     } else {
       guard let term, !isStopping else { return }
       try term.note(poll, of: stream.peer)
@@ -639,13 +640,8 @@ extension KafkaReplicator {
     if let defect = log.defect() { throw defect }
     // Test a write first, because a winner whose disk is full or hangs would only delay the other nodes.
     try await log.updateReplica { _ in }
-    // If another node has records that Kafka has lost, a new leader would reuse their offsets for other
-    // records.
-    if let node = await peers.nodeAheadOfKafka(among: status.connected) {
-      throw ReplicationError(
-        "\(known.roster.name(of: node)) has records that the Kafka cluster lacks; see docs/guides/kafka/as-log.md#recover-from-the-loss-of-kafka"
-      )
-    }
+    let responses = await peers.announceCandidacy(to: status.connected)
+    if let objection = KafkaElection.objection(in: responses, known) { throw ReplicationError(objection) }
     follower.isCandidate = true
     defer { follower.isCandidate = false }
     try await withFollowerPaused { try await $0.releaseUnshared() }

@@ -19,19 +19,44 @@ import Testing
     KafkaElection(own: peers[node], timeout: .seconds(2), now: start)
   }
 
-  /// The first second at which a node would campaign. Node 0 has led.
-  private func firstCampaign(
-    of election: KafkaElection, nodes: Int = 3, inSync: [Int] = [0, 1, 2], connected: [Int] = [0, 1, 2]
-  ) -> Int? {
+  /// Node 0 has led.
+  private func leadership(nodes: Int) -> Leadership {
     let roster = Roster(
       name: "lake",
       nodes: (0..<nodes).map {
         Roster.Node(id: peers[$0], name: "n\($0)", address: HostPort(host: "h", port: 1))
       })
-    var known = Leadership(
+    return Leadership(
       founder: Leadership.Member(replica: .zero, node: peers[0]), generation: .zero, roster: roster)
+  }
+
+  /// The first second at which a node would campaign.
+  private func firstCampaign(
+    of election: KafkaElection, nodes: Int = 3, inSync: [Int] = [0, 1, 2], connected: [Int] = [0, 1, 2]
+  ) -> Int? {
+    var known = leadership(nodes: nodes)
     known.inSync = inSync.map { Leadership.Member(replica: .zero, node: peers[$0]) }
     return (0...20).first { election.isDue(known, connected: Set(connected.map { peers[$0] }), now: at($0)) }
+  }
+
+  @Test func anUpgradedNodeLeadsOnlyIfMostOfTheRunningNodesCanFollow() {
+    let new = Leadership.newestFormat
+    let rows: [(cluster: UInt32, others: [UInt32], leads: Bool)] = [
+      (0, [], true), (0, [new], true), (0, [new, 0], true),
+      (0, [0], false), (0, [0, 0], false), (0, [new, 0, 0], false),
+      // The older nodes are shut out already, and cannot lead instead.
+      (new, [0, 0], true),
+    ]
+    for row in rows {
+      var known = leadership(nodes: 4)
+      known.format = row.cluster
+      var responses: [PeerID: PollResponse] = [:]
+      for (peer, format) in zip(peers, row.others) {
+        responses[peer, default: PollResponse()].knownFormat = format
+      }
+      let expected = row.leads ? nil : "too few nodes have been upgraded"
+      #expect(KafkaElection.objection(in: responses, known) == expected, "\(row)")
+    }
   }
 
   @Test func nodesCampaignInTurnAndTheFormerLeaderLast() {

@@ -21,18 +21,15 @@ extension PeerHost {
     }
   }
 
-  /// Returns a node that has committed records which Kafka has lost. The wait is short, since a frozen leader
-  /// never responds.
-  func nodeAheadOfKafka(among nodes: Set<PeerID>) async -> PeerID? {
+  /// Tells nodes of a candidacy, and returns their responses. The wait is short, since a frozen leader never responds.
+  func announceCandidacy(to nodes: Set<PeerID>) async -> [PeerID: PollResponse] {
     var poll = Poll()
     poll.isCandidacy = true
-    return await withTaskGroup(of: PeerID?.self) { [poll] group in
+    return await withTaskGroup(of: (PeerID, PollResponse?).self) { [poll] group in
       for node in nodes {
-        group.addTask {
-          await self.send(poll, to: node, within: .milliseconds(250))?.isAhead == true ? node : nil
-        }
+        group.addTask { (node, await self.send(poll, to: node, within: .milliseconds(250))) }
       }
-      return await group.reduce(nil) { $0 ?? $1 }
+      return await group.reduce(into: [:]) { $0[$1.0] = $1.1 }
     }
   }
 }

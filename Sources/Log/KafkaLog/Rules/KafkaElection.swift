@@ -50,6 +50,20 @@ struct KafkaElection {
       * min(rank(in: known, connected), Self.rankMaximum)
   }
 
+  /// Returns the reason why the responses of the other nodes keep a candidate from leading.
+  static func objection(in responses: [PeerID: PollResponse], _ known: Leadership) -> String? {
+    // A new leader would reuse the offsets of the lost records for other records.
+    if let node = responses.first(where: \.value.isAhead)?.key {
+      let guide = "docs/guides/kafka/as-log.md#recover-from-the-loss-of-kafka"
+      return "\(known.roster.name(of: node)) has records that the Kafka cluster lacks; see \(guide)"
+    }
+    // A win shuts out the nodes of older releases, and cannot be undone. Most of the running nodes must be able to go on.
+    let shutOut = responses.values.count { $0.knownFormat < Leadership.newestFormat }
+    let remaining = 1 + responses.count - shutOut
+    return known.format == Leadership.newestFormat || remaining > shutOut
+      ? nil : "too few nodes have been upgraded"
+  }
+
   /// Returns this node's place in the order of candidates. Nodes in sync come first. The former leader comes
   /// last, because whatever made it step down may still be there.
   private func rank(in known: Leadership, _ connected: Set<PeerID>) -> Int {

@@ -241,10 +241,14 @@ struct Varve_KafkaLog_V1_PollResponse: Protobuf.Message {
   /// True if the node has committed records that Kafka lacks, and no leader has gone on without them.
   var isAhead: Bool = false
 
+  /// The newest format of the leadership that the node knows. Release 0.1.0 sends none.
+  var knownFormat: UInt32 = 0
+
   init() {}
 
   static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.kafka_log.v1.PollResponse", [
     .plain(1, .int64, MemoryLayout<Self>.offset(of: \.end)),
     .plain(2, .bool, MemoryLayout<Self>.offset(of: \.isAhead)),
+    .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.knownFormat)),
   ])
 }
