@@ -52,6 +52,8 @@ public final class KafkaReplicator: PartitionAssigner, @unchecked Sendable {
   let records: KafkaRecords
   let kafka: KafkaLog
   let log: EventLog
+  /// The ids of topics that have bounds, and that the topic list is about to get. Any other topic that has only bounds was deleted.
+  let preparedTopics = LockedValue<Set<UUID>>([])
   private let configuration: ReplicatorConfiguration
   private let advertised: HostPort
   private let group: EventLoopGroup
@@ -568,7 +570,9 @@ extension KafkaReplicator: ReplicationDelegate {
     if isFirst { loop.post { _ in self.drainInbox() } }
   }
 
-  public func noteTopicChange() {}
+  public func noteTopicChange() {
+    preparedTopics.withLock { $0 = $0.filter { log.topic(id: $0) == nil } }
+  }
 
   public func append(_ records: [Record], to partition: Partition, at expected: LogOffset?)
     async throws(LogError) -> LogOffset

@@ -40,8 +40,6 @@ final class KafkaTerm: @unchecked Sendable {
   private var followers: [PeerID: Follower] = [:]
   private let began: MonotonicInstant
   private let formerLeader: PeerID
-  /// The ids of topics that have bounds, and that the topic list is about to get.
-  private var prepared: Set<UUID> = []
   /// The offsets up to which this leader has asked Kafka to delete records.
   private var deleted: [PartitionID: Int64] = [:]
   /// The topics that were missing from Kafka's last listing, and the topics that were missing from the last
@@ -385,9 +383,9 @@ final class KafkaTerm: @unchecked Sendable {
   // MARK: Topics
 
   func prepare(_ topic: TopicName, id: UUID, _ settings: TopicSettings) async throws {
-    if log.topic(id: id) == nil { prepared.insert(id) }
+    if log.topic(id: id) == nil { _ = replicator.preparedTopics.withLock { $0.insert(id) } }
     do { try await writer.prepare(topic, id: id, settings) } catch {
-      prepared.remove(id)
+      _ = replicator.preparedTopics.withLock { $0.remove(id) }
       throw error
     }
   }
@@ -396,7 +394,7 @@ final class KafkaTerm: @unchecked Sendable {
   /// leader has begun.
   private func configureTopics() async throws {
     try await writer.kafka.createLeaderTopic()
-    for topic in log.topicsWithList where !prepared.contains(topic.id) {
+    for topic in log.topicsWithList {
       // The settings may have changed during the requests for earlier topics.
       let settings = log.topic(id: topic.id)?.settings ?? topic.settings
       try await writer.kafka.configure(topic.name, settings)
@@ -414,7 +412,7 @@ final class KafkaTerm: @unchecked Sendable {
 
   /// Lets Kafka follow the log's retention, and empties the topics that the log has deleted.
   private func deleteRecords() async throws {
-    prepared = prepared.filter { log.topic(id: $0) == nil }
+    let prepared = replicator.preparedTopics.withLock { $0 }
     var failure: (any Error)?
     for (id, bounds) in writer.bounds where !prepared.contains(bounds.topicID) {
       do {

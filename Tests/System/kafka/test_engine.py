@@ -250,6 +250,15 @@ def test_kafka_follows_the_deletion_of_records_and_topics(folder, kafka):
         away.run("log", "verify")
 
 
+def test_kafka_loses_the_records_of_a_topic_that_is_deleted_at_once(folder, kafka):
+    with start(node_of(kafka.address, folder)) as node:
+        for topic in ("first", "second", "third"):
+            node.run("log", "topic", "create", topic)
+            node.run("log", "append", topic, "secret")
+            node.run("log", "topic", "delete", topic, "--yes")
+        wait("empty topics", lambda: not any(in_kafka(kafka, f"lake.{topic}") for topic in ("first", "second", "third")))
+
+
 def test_a_partition_that_was_just_added_takes_records(folder, kafka):
     with start(node_of(kafka.address, folder)) as node:
         node.run("log", "topic", "create", "jobs")
