@@ -19,7 +19,7 @@ let alwaysOptimized: Set = ["Core", "ErasureCoding", "HTTP", "JSON", "Protobuf",
 let isQuick = Context.environment["VARVE_PROFILE"] == "quick"
 /// CI does without debug information, which does not change the code.
 let hasDebugInformation = !isQuick && Context.environment["DEBUG_INFO"] != "0"
-/// A build for ThreadSanitizer needs the waiters of a debug build, and has to export the sanitizer's `malloc`.
+/// A build with a sanitizer has the assertions and waiters of a debug build, and has to export the sanitizer's `malloc`.
 let isSanitized = Context.environment["SANITIZED"] == "1"
 /// The program exports none of its 100,000 symbols, because each start would read them all.
 let staticLinking = isSanitized ? [] : ["-static-stdlib", "-Xlinker", "--no-export-dynamic"]
@@ -61,7 +61,7 @@ func settings(_ name: String, _ optimization: Optimization, isForTests: Bool = f
   // The compiler's checks of its own intermediate code take 7 % of its time, and do not change its output.
   var flags = [optimization.rawValue, "-Xfrontend", "-disable-llvm-verify", "-Xfrontend", "-sil-verify-none"]
   if isQuick { flags.append("-DQUICK") }
-  if isSanitized { flags.append("-DDEBUG") }
+  if isSanitized { flags += ["-DDEBUG", "-assert-config", "Debug"] }
   // Debug information takes another eighth, and an unoptimized check that fails names its line without it. SwiftPM puts `-g` after
   // our flags, so only an option of the frontend overrides it.
   if !hasDebugInformation || isForTests { flags += ["-Xfrontend", "-gnone"] }
@@ -71,8 +71,8 @@ func settings(_ name: String, _ optimization: Optimization, isForTests: Bool = f
   if !isForTests { flags += ["-Xfrontend", "-disable-concrete-type-metadata-mangled-name-accessors"] }
   if testable.contains(name) { flags.append("-enable-testing") }
   // Testing keeps the compiler from proving those checks unnecessary, and here they would run for each value of each row.
-  // Debug builds still have them.
-  if name == "Database" { flags.append("-enforce-exclusivity=unchecked") }
+  // Debug builds and builds with a sanitizer still have them.
+  if name == "Database" && !isSanitized { flags.append("-enforce-exclusivity=unchecked") }
   // The engine is generic, and is specialized in the domains: one flag instead of `@inlinable` on every declaration.
   if name == "Projections" && !isQuick { flags.append("-cross-module-optimization") }
   return rules + [.unsafeFlags(flags, .when(configuration: .release))]

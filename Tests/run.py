@@ -235,13 +235,9 @@ def plan(selection, options):
         env["TEST_MEMORY"] = memory
     if options.sanitize:
         scratch = f".build-{options.sanitize}"
-        if options.sanitize == "address":
-            programs, build = ROOT / scratch / "debug", ["swift", "build", "--scratch-path", scratch]
-        else:
-            # A debug build is too slow for ThreadSanitizer, so this is the quick profile.
-            programs = ROOT / scratch / "release"
-            build = ["env", "RELEASE=", "SANITIZED=1", f"BUILD_FOLDER={scratch}", "scripts/build"]
-        build.append(f"--sanitize={options.sanitize}")
+        # A debug build takes several times as long to compile and to run, so this is the quick profile.
+        programs = ROOT / scratch / "release"
+        build = ["env", "RELEASE=", "SANITIZED=1", f"BUILD_FOLDER={scratch}", "scripts/build", f"--sanitize={options.sanitize}"]
         # LeakSanitizer does not recognize references that Swift stores with tag bits.
         own = {"ASAN_OPTIONS": "detect_leaks=0", "TSAN_OPTIONS": f"halt_on_error=1:suppressions={ROOT / EXPECTED_RACES}"}
         # An allocator that returns memory by a timer reads the clock, and so deadlocks with libfaketime, which allocates.
