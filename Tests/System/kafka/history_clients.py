@@ -132,8 +132,11 @@ def read(servers, folder, stop, topic, isolation):
     )
     consumer.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
     while not stop.exists():
-        message = consumer.poll(0.2)
-        if message is not None and message.error() is None:
+        if (message := consumer.poll(0.2)) is None:
+            continue
+        if message.error():
+            print(message.error(), flush=True)
+        else:
             journal.write(message.partition(), message.offset(), message.value().decode())
     consumer.close()
 

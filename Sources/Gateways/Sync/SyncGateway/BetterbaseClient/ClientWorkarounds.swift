@@ -51,7 +51,8 @@ struct ClientWorkarounds {
   var shared: Shared { connection.hub.workarounds }
   var loop: EventLoop { connection.loop }
   var state: State {
-    _read { yield connection.workaroundState }
+    // With `_read`, unoptimized code of Swift 6.3 reads a large field of the yielded copy after freeing the copy.
+    get { connection.workaroundState }
     nonmutating _modify { yield &connection.workaroundState }
   }
 
