@@ -81,8 +81,9 @@ USES = {
     ),
     "Run gateways behind a load balancer": (
         "On three nodes, guarded writes are compared with PostgreSQL and a synchronous standby. The gateways on Kafka write to "
-        "Apache Kafka and to PostgreSQL, while the peer is PostgreSQL alone. On one machine, further gateways cannot add to the "
-        "rate.",
+        "Apache Kafka and to PostgreSQL, while the peer is PostgreSQL alone. They commit one Kafka transaction for all writes "
+        "that wait for a partition, so their rate grows with the number of clients, but not with further gateways on the same "
+        "machine. The latencies are measured at 2 MB/s. If Apache Kafka cannot sync that much, its latency shows a queue.",
         {
             "tables guard replicated": ("Tables: guarded writes, three nodes", "writes/s"),
             "tables guard gateways": ("Tables: guarded writes, two gateways on Kafka", "writes/s"),
