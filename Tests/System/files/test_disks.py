@@ -342,6 +342,8 @@ def test_scrubbing_repairs_damage_and_finds_orphans(folder):
     with start(folder, 4, settings) as node:
         write(f"{folder}/mnt/rewritten", randbytes(UNPACKED))
         write(f"{folder}/mnt/deleted", randbytes(UNPACKED))
+        # A checkpoint during a write stores a part of the stripe as an earlier version.
+        wait("the removal of earlier versions", lambda: len(node.chunks()) == 6)
         orphans = {path: read(path) for path in node.chunks()}
         write(f"{folder}/mnt/rewritten", second := randbytes(UNPACKED))
         os.unlink(f"{folder}/mnt/deleted")
