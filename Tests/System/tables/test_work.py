@@ -95,6 +95,16 @@ update accounts set cents = cents + :cents where rank = cast(:id as integer);
     node.run("replay", "--verify", "--projection=indexed")
 
 
+def test_a_node_creates_an_index_again_that_a_power_cut_has_taken_back(folder):
+    with Node(folder, ports()).start() as node:
+        node.run("log", "topic", "create", "payments")
+        declare(node, "cut", "-- @from payments" + TABLE.replace("-- @on", "create index by_cents on accounts (cents);\n-- @on"))
+        node.kill()
+        with contextlib.closing(sqlite3.connect(node.data / "projections/cut/cut.sqlite")) as tables:
+            tables.execute("drop index by_cents")
+        node.start().wait_until("the index", lambda: query(node, "cut", "select 1 from sqlite_schema where name = 'by_cents'"))
+
+
 def test_a_guarded_write_takes_one_sync_and_a_read_no_other_thread(node):
     def send(method, path, body=None):
         for _ in range(100):

@@ -18,8 +18,8 @@ struct ReplayCommand: DataCommand {
     purpose: """
       Builds a new generation of each projection's tables, and keeps the old generation. A running node switches to \
       the new tables. --verify changes nothing: it compares the current tables with a replay of the log, and shows the \
-      first row that differs. An interrupted rebuild is resumed by the next run. If the log has lost events, nothing \
-      is rebuilt without --accept-loss.
+      first row that differs. The node continues an interrupted rebuild of a declared projection, and the next run \
+      continues any other rebuild. If the log has lost events, nothing is rebuilt without --accept-loss.
       """,
     examples: [
       CommandExample("varve replay --verify", "Verify all tables."),

@@ -435,8 +435,7 @@ extension NodeCall {
       try Task.checkCancellation()
       throw CommandFailure(
         CommandFailure(describing: error)?.code ?? .data, "\(stored): \(error)",
-        hint:
-          "a running node keeps trying, and the former tables serve until then; see `varve projections list`")
+        hint: "a running node keeps trying; `varve projections list` shows which tables serve until then")
     }
   }
 }

@@ -314,10 +314,15 @@ public final class DeclaredProjection: Sendable {
     await stopComparing()
     try await publishTablesInUse()
     try await dropCandidates(keeping: nil)
+    try await intactTablesInUse?.createMissingIndexes(onProgress: noteProgress)
+  }
+
+  private var intactTablesInUse: OpenGeneration? {
+    state.withLock { $0.served }.flatMap { $0.isDamaged ? nil : $0 }
   }
 
   func publishTablesInUse() async throws {
-    guard let tables = state.withLock({ $0.served }), !tables.isDamaged else { return }
+    guard let tables = intactTablesInUse else { return }
     try await context.models.publish(
       tables.generation, tables.declaration.schema.relations, in: tables.store, at: context.time.wall)
   }

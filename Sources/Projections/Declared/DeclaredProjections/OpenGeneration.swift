@@ -209,6 +209,18 @@ final class OpenGeneration: Sendable {
     }
   }
 
+  /// Creates the indexes that tables in SQLite lack. A build leaves indexes out at first, a power cut may take their creation back,
+  /// and a revision that is given up after `prepare` may have dropped them.
+  func createMissingIndexes(onProgress: () -> Void) async throws {
+    if store.isPostgres { return }
+    let missing = try await store.change { try await $0.reader.missingIndexes(of: self.declaration) }
+    for index in missing {
+      try Task.checkCancellation()
+      try await store.change { try await $0.run(index.create) }
+      onProgress()
+    }
+  }
+
   /// Brings prepared tables to their revision. No applier may be running.
   func adopt(_ revision: Revision) async throws {
     let old = declaration

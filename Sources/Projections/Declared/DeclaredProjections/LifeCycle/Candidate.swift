@@ -123,11 +123,7 @@ struct Candidate: Sendable {
     try await catchUp(tables, to: goal) {
       try await tables.store.change { try await $0.reader.size() } < limit
     }
-    for index in missing {
-      try Task.checkCancellation()
-      try await tables.store.change { try await $0.run(index.create) }
-      projection.noteProgress()
-    }
+    try await tables.createMissingIndexes { projection.noteProgress() }
   }
 
   private func fitsInPlace() throws -> Bool {

@@ -45,7 +45,7 @@ package struct ProjectionLifeCycle: Sendable {
     case install
     /// Record in the log that the candidate is given up.
     case withdraw
-    /// Point the views at the tables in use, and delete abandoned candidates.
+    /// Point the views at the tables in use, delete abandoned candidates, and create missing indexes.
     case tidy
     /// Wait before another attempt.
     case backOff
