@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import json
 import math
+import os
 import sqlite3
 import struct
 
@@ -96,13 +97,20 @@ update accounts set cents = cents + :cents where rank = cast(:id as integer);
 
 
 def test_a_node_creates_an_index_again_that_a_power_cut_has_taken_back(folder):
+    def has_index():
+        return query(node, "cut", "select 1 from sqlite_schema where name = 'by_cents'")
+
     with Node(folder, ports()).start() as node:
         node.run("log", "topic", "create", "payments")
+        node.run("log", "append", "payments", input="".join(json.dumps(value(number)) + "\n" for number in range(5000)))
         declare(node, "cut", "-- @from payments" + TABLE.replace("-- @on", "create index by_cents on accounts (cents);\n-- @on"))
         node.kill()
-        with contextlib.closing(sqlite3.connect(node.data / "projections/cut/cut.sqlite")) as tables:
-            tables.execute("drop index by_cents")
-        node.start().wait_until("the index", lambda: query(node, "cut", "select 1 from sqlite_schema where name = 'by_cents'"))
+        # The end of SQLite's write-ahead log has not been synced.
+        [journal] = node.data.glob("projections/cut/*.sqlite-wal")
+        while has_index():
+            os.truncate(journal, journal.stat().st_size - 4096)
+        node.start().wait_until("the index", has_index)
+        assert query(node, "cut", "select count(*) from accounts indexed by by_cents where cents = 5") == [(1000,)]
 
 
 def test_a_guarded_write_takes_one_sync_and_a_read_no_other_thread(node):
