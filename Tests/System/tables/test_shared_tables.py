@@ -1,6 +1,7 @@
 """With tables in PostgreSQL, the leader of a cluster applies the declared projections, and every node serves them."""
 
 import contextlib
+import functools
 import json
 import random
 import signal
@@ -80,9 +81,10 @@ def test_the_leader_applies_events_and_every_node_serves_the_tables(folder):
 
         def check(ledger):
             for node in cluster.nodes:
-                path = f"/{ledger.name}/tables/accounts"
-                page = wait("a response", lambda node=node, path=path: fetch(node, path, user="manager"), ignoring=AssertionError)
-                assert page["rows"][0]["n"] == counts[ledger]
+                # On Kafka, a busy machine may need more than the default of 2 s to take a partition over.
+                read = functools.partial(fetch, node, f"/{ledger.name}/tables/accounts", {"_wait": "5s"}, user="manager")
+                page = wait("a response", read, ignoring=AssertionError)
+                assert page["rows"][0]["n"] == counts[ledger], page["state"]
 
         for ledger in ledgers:
             for _ in range(3):
