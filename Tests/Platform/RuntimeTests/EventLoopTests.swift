@@ -89,6 +89,29 @@ import Testing
     }
   }
 
+  /// The body cancels its own caller, which is the earliest moment at which the body is known to run.
+  @Test func cancellationReachesRunningBodyAtOnce() async throws {
+    try await withLoops { group in
+      let loop = group.next()
+      var missed = 0
+      for _ in 0..<2000 {
+        let caller = LockedValue<Task<Bool, Never>?>(nil)
+        let task = caller.withLock { slot in
+          let task = Task {
+            await loop.run {
+              caller.withLock { $0.take() }?.cancel()
+              return Task.isCancelled
+            }
+          }
+          slot = task
+          return task
+        }
+        if await !task.value { missed += 1 }
+      }
+      #expect(missed == 0)
+    }
+  }
+
   @Test func afterReadyJobsRunsAfterReadyJobs() async throws {
     let seen = LockedValue<[String]>([])
     EventLoop.afterReadyJobs { seen.withLock { $0.append("at once, on no loop") } }

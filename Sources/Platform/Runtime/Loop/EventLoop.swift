@@ -659,18 +659,14 @@ extension EventLoop {
     let inner = LockedValue<(task: Task<Void, Never>?, isCancelled: Bool)>((nil, false))
     let result: Result<Output, Failure> = await withTaskCancellationHandler {
       await suspend { waiter in
-        let task = spawn {
-          do throws(Failure) {
-            waiter.resume(returning: .success(try await body()))
-          } catch {
-            waiter.resume(returning: .failure(error))
+        // The task starts under the lock, so that a cancellation cannot miss a `body` that has begun.
+        inner.withLock { inner in
+          inner.task = spawn {
+            let result = await Result { () async throws(Failure) in try await body() }
+            waiter.resume(returning: result)
           }
+          if inner.isCancelled { inner.task?.cancel() }
         }
-        let isCancelled = inner.withLock { inner in
-          inner.task = task
-          return inner.isCancelled
-        }
-        if isCancelled { task.cancel() }
       }
     } onCancel: {
       let task = inner.withLock { inner in
