@@ -213,7 +213,9 @@ final class OpenGeneration: Sendable {
   /// and a revision that is given up after `prepare` may have dropped them.
   func createMissingIndexes(onProgress: () -> Void) async throws {
     if store.isPostgres { return }
-    let missing = try await store.change { try await $0.reader.missingIndexes(of: self.declaration) }
+    let missing = try await store.inspect { tables throws(DatabaseError) in
+      try await tables.missingIndexes(of: self.declaration)
+    }
     for index in missing {
       try Task.checkCancellation()
       try await store.change { try await $0.run(index.create) }
