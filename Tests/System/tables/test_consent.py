@@ -210,6 +210,46 @@ def test_a_blocked_swap_stops_neither_writers_nor_readers(node, postgres):
         assert serves() and reader.execute("select count(*) from report").fetchone() == (1,)
 
 
+@pytest.mark.parametrize("node", ["postgres"], indirect=True)
+def test_a_revision_that_is_given_up_leaves_the_indexes_as_declared(node, postgres):
+    def give_up(name, abandoned, successor, code):
+        """The successor is stored while a reader holds up the change of indexes for the abandoned revision."""
+
+        def apply(text):
+            (node.folder / f"{name}.sql").write_text(text.format(name=name, minimum=0))
+            return pool.submit(node.run, "projections", "apply", f"{name}.sql", code=None)
+
+        schema = f"{node.settings['projections.postgres.schema']}_{name}_1"
+        with concurrent.futures.ThreadPoolExecutor() as pool, psycopg.connect(postgres.address, autocommit=True) as reader:
+
+            def indexes():
+                return sorted(reader.execute("select indexdef from pg_indexes where schemaname = %s", [schema]))
+
+            before = indexes()
+            with reader.transaction():
+                reader.execute(f"select from {schema}.accounts")
+                first = apply(abandoned)
+                wait("the blocked change", lambda: reader.execute("select from pg_locks where not granted").rowcount)
+                for job in map(json.loads, node.run("jobs", "list", "--json").stdout.splitlines()):
+                    if job["state"] == "running":
+                        node.run("jobs", "stop", job["id"], code=None)
+                assert first.result().returncode != 0
+                second = apply(successor)
+                history = ["projections", "show", name, "--history", "--json"]
+                wait("the successor", lambda: second.done() or len(node.run(*history).stdout.splitlines()) == 3)
+            assert second.result().returncode == code
+            wait("the declared indexes", lambda: indexes() == before)
+
+    index = "create index sorted on accounts (cents);"
+    Bank(node, "withdrawn", BANK + index).append(event("a", "Opened", 100), event("a", "Sent", 80))
+    give_up("withdrawn", BANK, FEE + index, code=65)
+
+    unguarded = BANK.replace("{name}", "withdrawn").replace(" guarded", "").replace(":_caller", "'ann'")
+    Bank(node, "replaced", unguarded + index)
+    others = "create index sorted on accounts (cents, id); create index added on accounts (cents);"
+    give_up("replaced", unguarded + others, unguarded + index, code=0)
+
+
 def test_an_erasure_deletes_the_files_of_a_former_store(folder, postgres):
     with Node(folder, ports() | SETTINGS).start() as node:
         bank = Bank(node, "moved")

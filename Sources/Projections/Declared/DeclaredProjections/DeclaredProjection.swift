@@ -314,6 +314,7 @@ public final class DeclaredProjection: Sendable {
     await stopComparing()
     try await publishTablesInUse()
     try await dropCandidates(keeping: nil)
+    try await intactTablesInUse?.undoPreparation()
     try await intactTablesInUse?.createMissingIndexes(onProgress: noteProgress)
   }
 

@@ -198,19 +198,27 @@ final class OpenGeneration: Sendable {
   /// Creates the indexes and views of a revision that the tables can adopt. Readers can block this. It can be repeated.
   func prepare(for revision: Revision) async throws {
     let new = try revision.parse()
-    guard case .inPlace(let dropped, let created) = state.change(from: declaration, to: new, of: revision)
-    else {
-      return
+    let changed: [String] =
+      switch state.change(from: declaration, to: new, of: revision) {
+      case .inPlace(let dropped, let created): dropped + created.map(\.name)
+      case .none, .rebuild: []
+      }
+    try await store.change { try await $0.prepare(indexes: changed, for: new) }
+  }
+
+  /// Takes back the indexes of a revision that was given up after `prepare`.
+  func undoPreparation() async throws {
+    let prepared = try await store.inspect { tables throws(DatabaseError) in
+      try await tables.preparedIndexes()
     }
+    if prepared.isEmpty { return }
     try await store.change { tables in
-      for index in dropped + created.map(\.name) { try await tables.dropIndex(index) }
-      try await tables.replaceViews(new.schema.relations)
-      for index in created { try await tables.run(index.create) }
+      try await tables.prepare(indexes: [], for: self.declaration)
+      try tables.writer.clearPreparedIndexes()
     }
   }
 
-  /// Creates the indexes that tables in SQLite lack. A build leaves indexes out at first, a power cut may take their creation back,
-  /// and a revision that is given up after `prepare` may have dropped them.
+  /// Creates the indexes that tables in SQLite lack. A build leaves indexes out at first, and a power cut may take their creation back.
   func createMissingIndexes(onProgress: () -> Void) async throws {
     if store.isPostgres { return }
     let missing = try await store.inspect { tables throws(DatabaseError) in
@@ -231,6 +239,7 @@ final class OpenGeneration: Sendable {
       for (table, filters) in old.schema.changes where new.schema.changes[table] != filters {
         try tables.writer.setState(TablesState.Key.changes(of: table), ByteBuffer())
       }
+      try tables.writer.clearPreparedIndexes()
       try tables.writer.setFailure(nil)
       try tables.writer.setRevision(revision)
     }

@@ -21,6 +21,8 @@ public struct TablesState: Sendable {
     static func complete(_ topic: TopicName) -> String { "complete.\(topic)" }
     static func changes(of table: String) -> String { "changes.\(table)" }
     static func compared(_ table: String) -> String { "compared.\(table)" }
+    /// An index that was changed for a revision which the tables have not adopted.
+    static func prepared(_ index: String) -> String { "prepared.\(index)" }
     static func reached(_ revision: Revision) -> String { "revision.\(revision.number)" }
   }
 
@@ -119,6 +121,14 @@ extension TableReader {
     return declaration.indexes.filter { !$0.affectsRows && !names.contains($0.name) }
   }
 
+  /// The indexes that may differ from the declaration of the tables, because they were prepared for another revision.
+  func preparedIndexes() async throws(DatabaseError) -> [String] {
+    try await rows("SELECT value FROM varve_state WHERE name > 'prepared.' AND name < 'prepared/'") {
+      row throws(DatabaseError) in
+      try row.take(ByteBuffer.self).utf8Text
+    }
+  }
+
   /// The rejected events of a declared projection from a position on, by topic, partition and offset.
   public func rejectedEvents(from start: ConsistencyToken?, limit: Int) async throws(DatabaseError)
     -> [RejectedEvent]
@@ -160,6 +170,10 @@ extension TableWriter {
       name, value)
   }
 
+  func clearPreparedIndexes() throws(DatabaseError) {
+    try write("DELETE FROM varve_state WHERE name > 'prepared.' AND name < 'prepared/'")
+  }
+
   func setPositions(_ positions: Positions) throws(DatabaseError) {
     for (partition, next) in positions {
       try write(
@@ -196,7 +210,18 @@ extension Tables {
     try await replaceViews(declaration.schema.relations)
   }
 
-  func dropIndex(_ name: String) async throws(DatabaseError) {
+  /// Takes the views from a declaration, and also the named indexes and all indexes that were prepared before.
+  func prepare(indexes changed: [String], for declaration: Declaration) async throws(DatabaseError) {
+    let names = Set(changed + (try await reader.preparedIndexes()))
+    for name in names.sorted() {
+      try await dropIndex(name)
+      try writer.setState(TablesState.Key.prepared(name), ByteBuffer(name))
+    }
+    try await replaceViews(declaration.schema.relations)
+    for index in declaration.indexes where names.contains(index.name) { try await run(index.create) }
+  }
+
+  private func dropIndex(_ name: String) async throws(DatabaseError) {
     let sql = "DROP INDEX IF EXISTS \(DynamicSQL.quoted(name))"
     try await run(DialectSQL(sqlite: sql, postgres: sql))
   }

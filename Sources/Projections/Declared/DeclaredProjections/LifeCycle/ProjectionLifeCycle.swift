@@ -45,7 +45,7 @@ package struct ProjectionLifeCycle: Sendable {
     case install
     /// Record in the log that the candidate is given up.
     case withdraw
-    /// Point the views at the tables in use, delete abandoned candidates, and create missing indexes.
+    /// Point the views at the tables in use, delete abandoned candidates, and give the tables their declared indexes.
     case tidy
     /// Wait before another attempt.
     case backOff
