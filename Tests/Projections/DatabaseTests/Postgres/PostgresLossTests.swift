@@ -65,7 +65,8 @@ import Testing
         await loop.run {
           await failure {
             let connection = try await PostgresConnection.connect(schema.settings, on: loop)
-            waiting.add()
+            // The loop gets to this task only after the query has been sent.
+            loop.spawn { waiting.add() }
             let error = await failure { _ = try await connection.query("SELECT pg_sleep(60)", []) }
             #expect(Self.isLoss(error) && !connection.isUsable)
             throw error ?? .closed
