@@ -110,7 +110,11 @@ import Testing
     }
   }
 
-  private func expect(_ acknowledged: [[String]], on files: SimulatedFileSystem, _ note: String) async {
+  /// - Parameter hasCurrentStart: false if a checkpoint could not store the start. Until the recovery has stored it, an old mark
+  ///   beside its emptied file cannot be told from a loss of entries, and the log reports damage.
+  private func expect(
+    _ acknowledged: [[String]], on files: SimulatedFileSystem, hasCurrentStart: Bool = true, _ note: String
+  ) async {
     do {
       let withOldFiles = files.copy()
       let texts = try await texts(on: files)
@@ -120,7 +124,8 @@ import Testing
       #expect(isComplete, "\(note)")
       #expect(try paths(on: files) == [], "\(note)")
       // Deleted files change nothing, whether they return with the crash or after the recovery.
-      for disk in [withOldFiles, files] where try !disk.bringBackDeletedFiles().isEmpty {
+      for disk in hasCurrentStart ? [withOldFiles, files] : [files]
+      where try !disk.bringBackDeletedFiles().isEmpty {
         #expect(try await self.texts(on: disk) == texts, "with deleted files, \(note)")
         #expect(try paths(on: disk) == [], "with deleted files, \(note)")
       }
@@ -159,7 +164,12 @@ import Testing
       var acknowledged: [[String]] = [[], [], []]
       files.faults.add(FaultRule(.fail(number), on: [.write, .sync, .syncData], at: .call(call)))
       let result = await Result { try await work(on: files, acknowledged: &acknowledged) }
-      await expect(acknowledged, on: files.afterCrash(.nothing), "call \(call): \(result)")
+      let hasStartFailed = files.faults.record.contains {
+        $0.fault == .noSpace && $0.path.name == WriteAheadStart.fileName
+      }
+      await expect(
+        acknowledged, on: files.afterCrash(.nothing), hasCurrentStart: !hasStartFailed,
+        "call \(call): \(result)")
     }
   }
 
