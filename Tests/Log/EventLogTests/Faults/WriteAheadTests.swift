@@ -110,7 +110,7 @@ import Testing
     }
   }
 
-  /// - Parameter hasCurrentStart: false if a checkpoint could not store the start. Until the recovery has stored it, an old mark
+  /// - Parameter hasCurrentStart: false if the last checkpoint could not store the start. Until the recovery has stored it, an old mark
   ///   beside its emptied file cannot be told from a loss of entries, and the log reports damage.
   private func expect(
     _ acknowledged: [[String]], on files: SimulatedFileSystem, hasCurrentStart: Bool = true, _ note: String
@@ -164,11 +164,11 @@ import Testing
       var acknowledged: [[String]] = [[], [], []]
       files.faults.add(FaultRule(.fail(number), on: [.write, .sync, .syncData], at: .call(call)))
       let result = await Result { try await work(on: files, acknowledged: &acknowledged) }
-      let hasStartFailed = files.faults.record.contains {
-        $0.fault == .noSpace && $0.path.name == WriteAheadStart.fileName
+      let lastOfStart = files.faults.record.last {
+        $0.path.name == WriteAheadStart.fileName && [.write, .syncData].contains($0.operation)
       }
       await expect(
-        acknowledged, on: files.afterCrash(.nothing), hasCurrentStart: !hasStartFailed,
+        acknowledged, on: files.afterCrash(.nothing), hasCurrentStart: lastOfStart?.fault != .noSpace,
         "call \(call): \(result)")
     }
   }
